@@ -133,11 +133,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot ship changes to its backup location; its log gives the reason"
       - alert: BackupSpaceLow
-        expr: pyetcd_backup_shortened_to_timestamp_seconds > 0
+        expr: pyetcd_backup_shortened_to_timestamp_seconds > 0 or pyetcd_backup_space_low > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} deletes backups early for lack of disk space; pyetcdctl health shows the restorable period"
+          summary: "{{ $labels.instance }} is running out of disk space for its backups; pyetcdctl health shows whether it deletes them early"
       - alert: AuditLogFailing
         expr: pyetcd_audit_output_failing > 0
         for: 1m

@@ -87,6 +87,8 @@ class Report:
     backups_shortened_to: float = 0.0
     # Whether a lack of space prevents further backups
     are_backups_paused: bool = False
+    # Whether the backups take space that the member's data may need later
+    is_backup_space_low: bool = False
     # If only one API requires a login, the text from `open_access.py` about the other one
     open_api: str = ""
     is_audit_failing: bool = False
@@ -239,6 +241,7 @@ class Reporter:
             is_backup_missing=bool(backup("missing")),
             backups_shortened_to=backup("shortened_to_timestamp_seconds"),
             are_backups_paused=bool(backup("paused")),
+            is_backup_space_low=bool(backup("space_low")),
             open_api=self._open_api(),
             is_audit_failing=bool(total("audit_output_failing")),
             audit_drops=int(total("audit_dropped_records_total")),

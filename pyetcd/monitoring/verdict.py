@@ -382,6 +382,9 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
             f" last {period}."
         )
         yield Issue(WARNING, "backup_space", text, remedy)
+    elif report.is_backup_space_low:
+        text = f"{name} is low on disk space, and will delete backups early if it needs more."
+        yield Issue(WARNING, "backup_space", text, remedy)
 
 
 def _audit_issues(name: str, report: Report) -> Iterator[Issue]:

@@ -97,8 +97,8 @@ class Inventory:
     def bytes_of_changes(self, backup: Backup) -> int:
         return self._folder_bytes[backup.name]
 
-    def evict(self, budget: int, limit: int, is_intact: Callable[[Backup], bool]) -> None:
-        """Delete old backups until the rest fit into `budget`, or at least into `limit`.
+    def evict(self, allowance: int, limit: int, is_intact: Callable[[Backup], bool]) -> None:
+        """Delete old backups until the rest fit into `allowance`, or at least into `limit`.
 
         The newest intact backup and everything after it are kept, even if they do not fit.
         """
@@ -106,10 +106,10 @@ class Inventory:
         while end and not is_intact(self.history[end]):
             end -= 1
         older, kept = self.history[:end], self.history[end]
-        spared = self._spared(older, budget // 2)
-        self._delete_until(budget, self._ordinary_steps(older, kept, spared))
+        spared = self._spared(older, allowance // 2)
+        self._delete_until(allowance, self._ordinary_steps(older, kept, spared))
         # Nothing valuable is given up for the newest changes, which the next backup replaces.
-        most = min(budget + self.bytes_of_changes(self.newest), limit)
+        most = min(allowance + self.bytes_of_changes(self.newest), limit)
         self._delete_until(most, self._last_resorts(older, spared))
 
     def delete_changes(self, name: Name, size: int) -> None:

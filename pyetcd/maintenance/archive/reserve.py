@@ -41,10 +41,12 @@ class Reserve(NamedTuple):
     required: int = 0
     # What the log and the snapshots would need with a full quota
     preferred: int = 0
-    # What they occupy already, which the other two values do not include
+    # What they occupy already, which the two values above do not include
     used: int = 0
     # The size of a log file, below which free space is of little use to the member
     least_useful: int = 0
+    # What the next log files and snapshots take before the member deletes any old ones
+    upcoming: int = 0
 
 
 class DataFiles:
@@ -61,20 +63,21 @@ class DataFiles:
         storage = self._storage
         if not self._has_log and not self._has_snapshots:
             return Reserve()
-        required = preferred = used = reusable = 0
+        upcoming = preferred = used = reusable = 0
         if self._has_log:
-            required += sizes.log + _EXTRA_LOG_FILES * storage.segment_bytes
+            upcoming += _EXTRA_LOG_FILES * storage.segment_bytes
             preferred += _LOG_QUOTAS * sizes.quota + _FIXED_BYTES
             size = sum(Directory(storage.wal_path).files().values())
             # A member deletes its old files when the disk is full, unless it must keep them all.
             used, reusable = size, size if storage.max_wals else 0
         if self._has_snapshots:
-            required += 2 * sizes.state
+            upcoming += 2 * sizes.state
             preferred += _SNAPSHOT_QUOTAS * sizes.quota + _FIXED_BYTES
             size = sum(Directory(storage.snapshot_path).files().values())
             used, reusable = used + size, reusable + (size if storage.max_snapshots else 0)
-        required, preferred = max(required - reusable, 0), max(preferred - reusable, 0)
-        return Reserve(required, max(required, preferred), used, storage.segment_bytes)
+        required = max(upcoming + sizes.log * self._has_log - reusable, 0)
+        preferred = max(preferred - reusable, required)
+        return Reserve(required, preferred, used, storage.segment_bytes, upcoming)
 
 
 def _share_space(first: Path, second: Path) -> bool:

@@ -183,6 +183,11 @@ class ScheduledBackups:
             self._space.shortage.shortened_to,
         )
         yield gauge(
+            "pyetcd_backup_space_low",
+            "1 if the backups take disk space that the member's data may need later.",
+            int(self._space.shortage.is_over_budget),
+        )
+        yield gauge(
             "pyetcd_backup_paused",
             "1 if --backup-dir has no space for the next full backup or the next changes.",
             int(self._failures.lacks_space or self._shipper.failures.lacks_space),

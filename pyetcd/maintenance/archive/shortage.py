@@ -1,4 +1,4 @@
-"""Tells operators that a lack of space has shortened the restorable period."""
+"""Tells operators that a lack of space threatens or has shortened the restorable period."""
 
 import asyncio
 import logging
@@ -32,6 +32,8 @@ class Shortage:
         # The start of the restorable period, and the backups for which it was determined
         self._start_time = 0
         self._history: History = []
+        # Whether the backups take space that the member's data may need later
+        self.is_over_budget = False
 
     @property
     def shortened_to(self) -> int:
@@ -39,14 +41,30 @@ class Shortage:
         is_recent = self._clock() - self._evicted_at < self._retention_seconds
         return self._start_time if is_recent else 0
 
-    def record_eviction(self, inventory: Inventory, capacity: int, budget: int) -> None:
+    def check_budget(self, inventory: Inventory, budget: int) -> None:
+        """Warn of backups that exceed their budget. Blocks, and may raise OSError."""
+        size = inventory.total_bytes
+        # The margin keeps the warning steady while backups are added and expire.
+        is_over = size * (_RELIEF_FACTOR if self.is_over_budget else 1) > budget
+        if is_over and not self.is_over_budget and not self.shortened_to:
+            log.warning(
+                "space is getting low in %s, whose backups take %s; the oldest ones will be deleted"
+                " early if the member needs the space; enlarge the disk, or move --backup-dir to"
+                " another one%s",
+                self._location,
+                size_text(size),
+                self._others.advice(inventory.newest),
+            )
+        self.is_over_budget = is_over
+
+    def record_eviction(self, inventory: Inventory, capacity: int, allowance: int) -> None:
         """Begin or prolong the shortage. Blocks, and may raise OSError."""
         if not self.shortened_to:
             log.warning(
                 "deleting the oldest backups in %s early, because it has room for only %s of"
                 " them; enlarge the disk, or move --backup-dir to another one%s",
                 self._location,
-                size_text(budget),
+                size_text(allowance),
                 self._others.advice(inventory.newest),
             )
         self._start_time, self._history = inventory.restorable_since, inventory.history

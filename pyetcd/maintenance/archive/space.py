@@ -1,8 +1,9 @@
 """Keeps a history's backups within the space that their directory can spare.
 
 The member's log and snapshots come first, then the newest backup, and then the older ones. Older
-backups are evicted once the history exceeds its *budget*. Because the newest backup is needed until
-there is another, an extra full backup is requested whenever its changes grow large.
+backups are evicted only once the history exceeds its *allowance*, and a warning comes earlier, at
+its *budget*. Because the newest backup is needed until there is another, an extra full backup is
+requested whenever its changes grow large.
 """
 
 import asyncio
@@ -29,7 +30,7 @@ from raft import StorageConfig
 log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 1.0
-# The backups are measured again once the free space has changed by this fraction.
+# The backups are measured again once the spare space has changed by this fraction of the free space.
 _NOTICEABLE_SHARE: Final = 1 / 64
 # The fraction of the budget for one backup's changes, which are later evicted all at once
 _PERIOD_SHARE: Final = 1 / 4
@@ -51,8 +52,15 @@ class _Room(NamedTuple):
         return self.available - self.next_backup - self.reserve.required
 
     @property
-    def budget(self) -> int:
+    def allowance(self) -> int:
         """The size above which older backups are evicted."""
+        # The member deletes its old files only once the disk is full, which would fail a backup.
+        before_full = self.available - self.next_backup - self.reserve.upcoming
+        return max(min(before_full, self.limit), self.budget)
+
+    @property
+    def budget(self) -> int:
+        """The size above which the history takes space that the member's data may need later."""
         # On a disk that is too small for a full quota, backups and data share the spare space.
         beside_full_quota = self.available - self.next_backup - self.reserve.preferred
         return max(beside_full_quota, self.limit // 2, 0)
@@ -88,10 +96,10 @@ class Space:
         self._digest_matches: dict[Name, bool] = {}
         # The last backup of the member's history
         self._last: Backup | None = None
-        # The last inventory, and the values of `_last` and of the free space at that time
+        # The last inventory, and the values of `_last` and of the spare space at that time
         self._inventory: Inventory | None = None
         self._last_seen: Backup | None = None
-        self._free_bytes = 0
+        self._spare_bytes = 0
         # What `--max-backups=0` must leave free, because it never gives space back
         self._kept_free = 0
         # Whether there has been room for a full backup since the member started
@@ -149,17 +157,21 @@ class Space:
                 self._data_files = DataFiles(self._storage, directory.path)
             reserve = Reserve() if self._data_files is None else self._data_files.reserve(sizes)
             free = shutil.disk_usage(directory.path).free
-            has_changed = abs(free - self._free_bytes) > _NOTICEABLE_SHARE * free
+            # What the member needs can grow while the free space stays the same.
+            has_changed = (
+                abs(free - reserve.required - self._spare_bytes) > _NOTICEABLE_SHARE * free
+            )
             needed = reserve.required + (backup or self._backup_estimate(sizes)) + changes
             is_blocked = bool(changes or backup) and free < needed
             if has_changed or is_blocked or self._last != self._last_seen:
                 self._take_inventory(directory)
-                self._free_bytes = shutil.disk_usage(directory.path).free
+                free = shutil.disk_usage(directory.path).free
                 if (inventory := self._inventory) is not None:
-                    available = self._free_bytes + inventory.total_bytes
+                    available = free + inventory.total_bytes
                     room = _Room(available, reserve, backup or self._backup_estimate(sizes))
                     self._fit(inventory, room, changes, is_saving=bool(backup))
-                    self._free_bytes = available - inventory.total_bytes
+                    free = available - inventory.total_bytes
+                self._spare_bytes = free - reserve.required
             if self._inventory is not None:
                 self.shortage.recheck(self._inventory)
             # Changes that left no room for the next full backup could never be evicted.
@@ -183,17 +195,17 @@ class Space:
         self._last_seen = last
 
     def _fit(self, inventory: Inventory, room: _Room, changes: int, *, is_saving: bool) -> None:
-        """Evict what exceeds the budget, and decide whether an extra full backup is needed."""
+        """Evict what exceeds the allowance, and decide whether an extra full backup is needed."""
         if not self._config.max_files:
             self._kept_free = room.available - room.budget - room.next_backup
             return
         before, newest = inventory.total_bytes, inventory.newest
-        is_over = before + changes > room.budget
+        is_over = before + changes > room.allowance
         # If other programs have filled the disk, deleting everything may gain nothing.
         helps_backups = room.limit >= inventory.kept_bytes
         helps_member = 0 < room.reserve.least_useful <= before
         if is_over and (helps_backups or helps_member):
-            inventory.evict(room.budget - changes, room.limit - changes, self._is_intact)
+            inventory.evict(room.allowance - changes, room.limit - changes, self._is_intact)
         newest_changes = inventory.bytes_of_changes(newest)
         missing = inventory.total_bytes - room.limit
         if is_saving and self.is_short and not self._has_had_room and 0 < missing <= newest_changes:
@@ -202,14 +214,16 @@ class Space:
             # program, which could take the freed space too.
             inventory.delete_changes(newest.name, missing)
         self._has_had_room |= inventory.total_bytes <= room.limit
-        # Either of these protects older files from eviction until there is a new backup.
-        lists_changes = bool(inventory.history[-1].summary.kept_changes)
-        is_damaged = not self._digest_matches.get(newest.name, True)
+        self.shortage.check_budget(inventory, room.budget)
+        # Either of these protects older files from eviction until there is a new backup. Damage
+        # must be found early, while there is still space for that backup.
+        lists_changes = is_over and bool(inventory.history[-1].summary.kept_changes)
+        is_damaged = (is_over or self.shortage.is_over_budget) and not self._is_intact(newest)
         is_long = newest_changes > room.most_changes(inventory.kept_bytes)
-        self.needs_full_backup = is_long or (is_over and (lists_changes or is_damaged))
+        self.needs_full_backup = is_long or lists_changes or is_damaged
         capacity = room.available + room.reserve.used
         if inventory.total_bytes < before:
-            self.shortage.record_eviction(inventory, capacity, room.budget)
+            self.shortage.record_eviction(inventory, capacity, room.allowance)
         else:
             self.shortage.update(inventory, capacity)
 

@@ -144,6 +144,41 @@ def test_shortened_period_begins_at_the_oldest_backup_once_its_changes_are_compl
     assert volume.metric(SHORTENED) == volume.backups[0].name.time < volume.backups[-1].name.time
 
 
+def test_backups_are_kept_with_a_warning_until_the_member_needs_their_space(
+    new_volume: NewVolume, caplog: pytest.LogCaptureFixture
+) -> None:
+    volume = new_volume(has_data=True, interval=4)
+    volume.overwrite(40)
+    assert not volume.metric("space_low")
+    backups, volume.size = volume.backups, int(volume.used / 0.7)
+    volume.restart(interval_seconds=NEVER)
+    volume.cluster.run(5)
+    volume.cluster.write(3)
+    assert volume.backups[: len(backups)] == backups
+    assert (volume.metric("space_low"), volume.metric(SHORTENED)) == (1, 0)
+    assert caplog.text.count("space is getting low") == 1
+    volume.size = volume.used
+    volume.cluster.run(3)
+    assert volume.size - volume.used > 300_000
+    assert volume.metric(SHORTENED)
+    assert len(volume.backups) > len(backups) / 2
+    volume.size = 10**12
+    assert volume.is_complete()
+    assert volume.metric("space_low") == volume.metric(SHORTENED) == 0
+
+
+def test_backups_give_way_before_the_member_must_delete_its_old_log_files(
+    new_volume: NewVolume, tmp_path: Path
+) -> None:
+    (wal := StorageConfig(tmp_path / "data").wal_path).mkdir(parents=True)
+    (wal / "old.wal").write_bytes(bytes(10 * MB))
+    volume = new_volume(has_data=True, interval=4, log_file=MB // 2)
+    volume.overwrite(24)
+    volume.size = volume.used + MB
+    volume.cluster.run(3)
+    assert volume.size - volume.used > 1.5 * MB
+
+
 def test_backups_give_way_to_growing_data(new_volume: NewVolume, tmp_path: Path) -> None:
     volume = new_volume(has_data=True, interval=4)
     volume.overwrite(20)
@@ -275,8 +310,10 @@ def test_damaged_backup_that_prevents_eviction_is_replaced_early(new_volume: New
     damage(volume, damaged)
     volume.size = volume.used + 2 * MB
     volume.cluster.run(5)
-    assert first not in volume.backups
     assert volume.backups[-1].name > damaged.name
+    volume.size = volume.used
+    volume.cluster.run(3)
+    assert first not in volume.backups
 
 
 def test_backup_before_a_damaged_one_is_kept(new_volume: NewVolume) -> None:

@@ -498,6 +498,8 @@ class RunningMember:
         if self._backups is not None:
             await self._backups.finish()
         await self._close()
+        if self._backups is not None:
+            await self._backups.record_stop()
         self.server.close()
         if self.server.was_removed:
             # Log the removal again, because users look at the last line to see why a member exited.

@@ -29,6 +29,7 @@ from pyetcd.maintenance.archive.wrong_path import reject_parent, require_empty
 from pyetcd.maintenance.backup import digest_of, new_identities, skip_past
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.files import Data
+from pyetcd.maintenance.move import check_backups, choose_directory, unproven
 from pyetcd.maintenance.reading import read_with_origin
 from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 from pyetcd.parsers.moment import parse_moment, show_moment, show_with_offset
@@ -61,6 +62,8 @@ class Found(NamedTuple):
     flags: tuple[str, ...] = ()
     # The file name of the full backup in `listed` that the data is based on
     file: str = ""
+    # Whether the data certainly includes the old cluster's last write; only a move checks this
+    is_complete: bool = False
 
     @property
     def state(self) -> tuple[int, int, int]:
@@ -77,13 +80,17 @@ def parse_source(text: str) -> Path | S3Url:
         raise bad_arguments(str(error)) from None
 
 
-def parse_sources(command: str, texts: Sequence[str]) -> list[Path | S3Url]:
+def parse_sources(
+    command: str, texts: Sequence[str], *, is_move: bool = False
+) -> list[Path | S3Url]:
     """Parse one backup, or any number of backup locations. Raises Failed if they are invalid.
 
-    The result is sorted, and names each location once.
+    A planned move can also take several data directories. The result is sorted, and names each
+    source once.
     """
     sources = sorted(map(parse_source, texts), key=str)
-    if not sources or (len(sources) > 1 and any(map(_is_one_backup, sources))):
+    is_mixed = any(map(_is_one_backup, sources)) and not (is_move and _data_directories(sources))
+    if not sources or (len(sources) > 1 and is_mixed):
         raise bad_arguments(
             f"snapshot {command} requires exactly one argument",
             "pass one snapshot file or data directory, or any number of --backup-dir locations",
@@ -109,6 +116,12 @@ def _is_one_backup(source: Path | S3Url) -> bool:
     if isinstance(source, S3Url):
         return is_file(source)
     return os.path.isfile(source) or any(os.path.isdir(source / name) for name in ("member", "wal"))
+
+
+def _data_directories(sources: Sequence[Path | S3Url]) -> list[Path]:
+    """Return the sources if all of them are data directories, and otherwise none."""
+    paths = [path for path in sources if isinstance(path, Path) and os.path.isdir(path / "member")]
+    return paths if len(paths) == len(sources) else []
 
 
 def is_file(source: Path | S3Url) -> bool:
@@ -149,7 +162,18 @@ def read_source(
     When repeating another member's restore, `is_expected` recognizes the salt of its data.
     """
     source, *others = sources
-    if is_file(source):
+    # The first member's restore has already checked a source that `--same-as` repeats.
+    needs_proof = goal.keeps_history and goal.last_index is None
+    if needs_proof and not any(_is_one_backup(each) or full_backups(each) for each in sources):
+        for each in sources:
+            reject_parent(open_location(each))
+        raise unproven(f"there are no backups in {', '.join(map(str, sources))}")
+    complete = None
+    directories = _data_directories(sources) if needs_proof and not (at or goal.start) else []
+    if directories and not full_backups(source):
+        complete = choose_directory(directories)
+        source = complete or source
+    elif is_file(source):
         if at or goal.start:
             flag = "--at" if at else "--from"
             raise bad_arguments(
@@ -158,7 +182,8 @@ def read_source(
             )
     elif others or at or goal.start or isinstance(source, S3Url) or full_backups(source):
         with progress("reading") as reading:
-            return _read_locations(sources, at, goal._replace(progress=reading), is_expected)
+            goal = goal._replace(progress=reading)
+            return _read_locations(sources, at, goal, is_expected, needs_proof=needs_proof)
     elif source.is_dir() and not _is_one_backup(source):
         reject_parent(open_location(source))
     with local_path(source) as path, progress("reading", path) as reading:
@@ -169,7 +194,8 @@ def read_source(
             progress=reading,
         )
         salt = with_access_salt(digest_of(path), data[2])
-        return _with_evidence(source, Found(source, data, salt, cluster_id, 0))
+        found = Found(source, data, salt, cluster_id, 0, is_complete=complete is not None)
+        return _with_evidence(source, found)
 
 
 def _with_evidence(source: Path | S3Url, found: Found) -> Found:
@@ -222,7 +248,12 @@ def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
 
 
 def _read_locations(
-    sources: Sequence[Path | S3Url], at: str, goal: Goal, is_expected: Callable[[str], bool]
+    sources: Sequence[Path | S3Url],
+    at: str,
+    goal: Goal,
+    is_expected: Callable[[str], bool],
+    *,
+    needs_proof: bool,
 ) -> Found:
     """Read the state as of `at`, and print which backup it is based on.
 
@@ -238,6 +269,7 @@ def _read_locations(
     goal = goal._replace(moment=moment if at else math.inf)
     is_repeated = goal.last_index is not None
     restored = read_same(listed, goal, is_expected) if is_repeated else read_best(listed, goal)
+    stopped_at = check_backups(listed, restored) if needs_proof else None
     name, later = restored.backup.name, restored.next_backup
     age = _duration(moment - name.time)
     text = f"restoring {restored.location}/{name.file}, which was saved {age}"
@@ -250,7 +282,13 @@ def _read_locations(
         f" {restored.entries}",
         err=True,
     )
-    if len(sources) == 1 and not is_repeated:
+    if stopped_at is not None:
+        click.echo(
+            f"the backups have every write up to the old cluster's stop at"
+            f" {show_moment(stopped_at)}; if it has run again since then, they are outdated",
+            err=True,
+        )
+    elif len(sources) == 1 and not is_repeated:
         click.echo(PASS_ALL_LOCATIONS, err=True)
     for problem in restored.problems:
         log.error("%s", problem)
@@ -265,6 +303,7 @@ def _read_locations(
         listed,
         (*flags, "--from", name.file),
         name.file,
+        stopped_at is not None,
     )
 
 

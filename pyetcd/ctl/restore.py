@@ -98,8 +98,9 @@ def restore(
     be a --backup-dir (a directory or s3://bucket/prefix), which is restored up to its last change.
     If the members have separate locations, pass them all, and the most recent one is used.
     The new cluster has the backup's keys, TTLs and users, but new IDs. It continues a billion
-    revisions above all that the backups show, so that clients notice any lost writes. If none were
-    lost, pass --bump-revision=0 to keep the revision and the history.
+    revisions above all that the backups show, so that clients notice any lost writes. For a planned
+    move, pass --bump-revision=0 to keep the revision and the history. Stop the old members first,
+    and pass all their data directories or backup locations, which must prove that no write is lost.
     """
     from pyetcd.ctl.archive import later_revisions, parse_sources, read_source, require_quoted_time
     from pyetcd.maintenance.archive.replay import Goal
@@ -108,8 +109,8 @@ def restore(
     from pyetcd.maintenance.errors import BackupError
 
     require_quoted_time(at, args)
-    sources = parse_sources("restore", args)
     step, option = _read_bump(bump_revision, mark_compacted=mark_compacted)
+    sources = parse_sources("restore", args, is_move=not step)
     expected = Outcome.parse(same_as) if same_as else None
     last_index = expected.last_index if expected else None
     goal = Goal(
@@ -154,7 +155,14 @@ def restore(
             accounts = accounts_of(v2.auth, v3.auth)
             with progress("restoring") as writing:
                 summary = create_members(
-                    found.data, members, skipped, writing, found.cluster_id, option, evidence
+                    found.data,
+                    members,
+                    skipped,
+                    writing,
+                    found.cluster_id,
+                    option,
+                    evidence,
+                    is_complete=found.is_complete or expected is not None,
                 )
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error

@@ -243,17 +243,22 @@ def create_members(
     predecessor: int = 0,
     option: BumpOption = DEFAULT_BUMP,
     evidence: tuple[int, int] | None = None,
+    *,
+    is_complete: bool = False,
 ) -> Summary:
     """Create a new cluster's data directories from `data`. Raises BackupError or OSError.
 
     If no revisions are skipped, this is a planned move, which keeps the history. `predecessor` is
     the ID of the cluster that the data came from, or 0 if it is unknown. `evidence` is the highest
-    v2 index and revision in the backup locations, if any were read. The keys in `data` are freed.
+    v2 index and revision in the backup locations, if any were read. `is_complete` says that the
+    data has the old cluster's last write. The keys in `data` are freed.
     """
     last, v2, v3 = data
     source = Revisions(v2.revision, v3.revision)
     bump = Bump(*source, *option).above(Revisions(*evidence or source))
-    revision, remarks = forecast(source, skipped_revisions, bump, has_evidence=bool(evidence))
+    revision, remarks = forecast(
+        source, skipped_revisions, bump, has_evidence=bool(evidence), is_complete=is_complete
+    )
     ancestry = Ancestry(predecessor, last.index, last.term, v3.revision)
     if skipped_revisions:
         ancestry = ancestry.requesting(bump)

@@ -28,17 +28,18 @@ REUSES: Final = (
 
 
 def forecast(
-    source: Revisions, skipped: int, bump: Bump, *, has_evidence: bool
+    source: Revisions, skipped: int, bump: Bump, *, has_evidence: bool, is_complete: bool = False
 ) -> tuple[int, list[str]]:
     """Return the revision to report, and the remarks that go with it.
 
     `source` is where the restored data stood, and `bump` includes all evidence. The cluster starts
-    higher if its members' backups show more.
+    higher if its members' backups show more. `is_complete` says that the data has the old cluster's
+    last write.
     """
     if not skipped:
-        if not has_evidence:
-            return source.revision, [UNCHECKED_MOVE]
-        return source.revision, [REUSES] if bump.known_revision > source.revision else []
+        if bump.known_revision > source.revision:
+            return source.revision, [REUSES]
+        return source.revision, [] if is_complete else [UNCHECKED_MOVE]
     first = Revisions(source.v2_index + skipped, source.revision + skipped)
     if bump.needs_floor:
         remarks, is_too_large = [PROVISIONAL], max(bump.known) < 2**31

@@ -122,10 +122,10 @@ def _load(meta: raft.SnapshotMeta, chunks: Iterator[bytes]) -> Source:
     v2, v3 = V2State(), V3State()
     applier = Applier([v2, v3], Membership(0), NoObserver())
     applier.restore(meta, chunks)
-    return Source((meta, v2, v3), _origin(applier, meta.index))
+    return Source((meta, v2, v3), origin_of(applier, meta.index))
 
 
-def _origin(applier: Applier, last_index: int) -> int:
+def origin_of(applier: Applier, last_index: int) -> int:
     """Return the cluster's ID, or its predecessor's if the data is a copy that never ran."""
     ancestry = applier.ancestry
     is_copy = ancestry is not None and ancestry.raft_index == last_index
@@ -156,7 +156,7 @@ def _read_directory(path: Path, progress: Progress, *, keeps_history: bool) -> S
     if _has_files(storage.wal_path, "*.wal", _LOG):
         _, last, applier, v2, v3 = read_member(storage, progress)
         meta = raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time)
-        return Source((meta, v2, v3), _origin(applier, last.index))
+        return Source((meta, v2, v3), origin_of(applier, last.index))
     if _has_files(storage.snapshot_path, "*.snap", _SNAPSHOT):
         return despite_deletions(lambda: _read_without_log(storage, progress))
     try:

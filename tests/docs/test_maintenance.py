@@ -293,6 +293,28 @@ def test_single_member_is_changed_and_restored(admin: Administrator) -> None:
     assert "red" in admin.run("pyetcdctl get color")
 
 
+def test_planned_move_keeps_the_writes_that_the_backups_lack(
+    admin: Administrator, machines: Machines
+) -> None:
+    machines.boot(*HOSTS[1:])
+    release(admin.home / "first.tar")
+    admin.run(f"{INIT}\npyetcd apply --source first.tar\ncd cluster/admin")
+    admin.run("pyetcdctl put color red\npyetcdctl snapshot save ../red.db")
+    admin.on(HOSTS[0], "systemctl stop pyetcd")
+    admin.run("pyetcdctl put color green")
+    for host in HOSTS[1:]:
+        admin.on(host, "systemctl stop pyetcd; rm -r /var/backups/pyetcd")
+    output = admin.run("pyetcd apply --restore --bump-revision 0")
+    assert "at revision 3" in output
+    assert "cannot prove" not in output
+    assert "green" in admin.run("pyetcdctl get color")
+    admin.run("pyetcdctl snapshot save ../green.db\npyetcdctl put color blue")
+    output = admin.fail("pyetcd apply --restore ../green.db --bump-revision 0")
+    assert "has later writes than the source" in output
+    admin.run(f"{HEALTHY}\npyetcdctl snapshot save ../blue.db")
+    assert "at revision 4" in admin.run("pyetcd apply --restore ../blue.db --bump-revision 0")
+
+
 def test_cluster_of_release_1_4_is_adopted_with_its_edits(
     admin: Administrator, machines: Machines
 ) -> None:

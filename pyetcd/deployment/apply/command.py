@@ -12,7 +12,7 @@ from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.connections import Connections
 from pyetcd.deployment.apply.desired import check_folder, choose_program, is_s3, read_desired
 from pyetcd.deployment.apply.remote import StepFailed
-from pyetcd.deployment.apply.restore import Backup
+from pyetcd.deployment.apply.restore import MOVE, Backup
 from pyetcd.deployment.apply.rollout import Options
 from pyetcd.deployment.apply.run import Run
 from pyetcd.deployment.command import Parser, run_command
@@ -20,7 +20,7 @@ from pyetcd.deployment.draft import locked
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.layout import DEFAULT_DIR, find_cluster
 from pyetcd.parsers.moment import parse_moment
-from pyetcd.parsers.revision_bump import parse_bump
+from pyetcd.parsers.revision_bump import DEFAULT_BUMP, parse_bump
 from pyetcd.parsers.units import SECOND, parse_time
 
 USAGE: Final = f"""\
@@ -146,10 +146,15 @@ def _backup(flags: argparse.Namespace) -> Backup:
     passed = [f"--from={flags.start}"] if flags.start else []
     if flags.bump_revision is not None:
         try:
-            passed += ["--mark-compacted"] * bool(parse_bump(flags.bump_revision).step)
+            bump = parse_bump(flags.bump_revision)
         except ValueError as error:
             raise InitError(f"invalid --bump-revision {flags.bump_revision!r}: {error}") from None
-        passed.append(f"--bump-revision={flags.bump_revision}")
+        passed += ["--mark-compacted"] * bool(bump.step)
+        passed.append(
+            MOVE
+            if bump == DEFAULT_BUMP and flags.bump_revision
+            else f"--bump-revision={flags.bump_revision}"
+        )
     description, moment = ", ".join(locations) or "their backups", time.time()
     if flags.at is not None:
         try:

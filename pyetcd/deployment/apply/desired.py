@@ -65,12 +65,12 @@ class Desired(NamedTuple):
 
     @property
     def data_dir(self) -> str:
-        return _absolute(self.value("ETCD_DATA_DIR") or f"{self.value('ETCD_NAME')}.etcd")
+        return data_dir_of(self.variables)
 
     @property
     def wal_dir(self) -> str:
         """An absolute path, or "" if the WAL is in the data directory."""
-        return _absolute(self.value("ETCD_WAL_DIR"))
+        return wal_dir_of(self.variables)
 
     @property
     def backup_location(self) -> str:
@@ -160,6 +160,15 @@ def choose_program(folder: ClusterFolder, source: Path) -> None:
     for path in folder.draft.files_in(store):
         if path.name not in program:
             folder.draft.write(path, None)
+
+
+def data_dir_of(variables: Variables) -> str:
+    default = f"{settings.value(variables, 'ETCD_NAME')}.etcd"
+    return _absolute(settings.value(variables, "ETCD_DATA_DIR") or default)
+
+
+def wal_dir_of(variables: Variables) -> str:
+    return _absolute(settings.value(variables, "ETCD_WAL_DIR"))
 
 
 def _absolute(path: str) -> str:

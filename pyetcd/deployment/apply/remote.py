@@ -38,7 +38,7 @@ _ACTIVITIES: Final = {
     "confirm": "confirming the changes",
     "revert": "reverting the changes",
     "uninstall": "uninstalling pyetcd",
-    "send_backups": "fetching the backups",
+    "send_backups": "fetching the backups or data",
     "try_restore": "testing the backup",
     "restore": "restoring the backup",
     "set_aside": "moving the earlier data aside",

@@ -3,8 +3,8 @@
 import tarfile
 from contextlib import suppress
 from pathlib import Path
-from tempfile import TemporaryFile
-from typing import IO, NamedTuple
+from tempfile import TemporaryDirectory, TemporaryFile
+from typing import IO, Final, NamedTuple
 
 from pyetcd.config.security import IN_MEMORY
 from pyetcd.deployment import InitError, settings
@@ -13,6 +13,8 @@ from pyetcd.deployment.apply.plan import Step
 from pyetcd.deployment.apply.remote import StepFailed, pack
 from pyetcd.deployment.apply.rollout import Rollout
 from pyetcd.deployment.folders import ClusterFolder
+
+MOVE: Final = "--bump-revision=0"
 
 
 class Backup(NamedTuple):
@@ -26,10 +28,25 @@ class Backup(NamedTuple):
     # The value of TZ with which a machine shows times as the administrator does
     time_zone: str
 
+    @property
+    def moves_own_data(self) -> bool:
+        """Whether this is a planned move for which no source or earlier state was requested."""
+        return not self.locations and self.flags == [MOVE]
+
+    @property
+    def plan(self) -> str:
+        if self.moves_own_data:
+            return "All members are stopped, and a new cluster continues from their last write"
+        return (
+            "First, the backup is tested. Then all members are stopped, and their data is replaced"
+            f" with {self.description}"
+        )
+
 
 def check_restore(members: list[Desired], backup: Backup) -> None:
     """Raise InitError if the members' settings rule out this restore."""
-    if not backup.locations and not any(member.backup_location for member in members):
+    has_backups = any(member.backup_location for member in members)
+    if not (backup.locations or has_backups or backup.moves_own_data):
         raise InitError(
             f"the members have no {settings.BACKUP_DIR}; pass the backup's location to --restore"
         )
@@ -52,9 +69,12 @@ def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: 
     """Stop all members, restore the backup, and start them. Raises InitError."""
     survey, say = rollout.survey, rollout.say
     rollout.prepare(steps)
-    if any(installed.service.is_running for installed in survey.installed.values()):
+    is_running = any(installed.service.is_running for installed in survey.installed.values())
+    if is_running and not backup.moves_own_data:
+        # A planned move is refused while the old cluster is running.
+        flags = [flag for flag in backup.flags if flag != MOVE]
         try:
-            _create_data_directories(rollout, backup, None)
+            _create_data_directories(rollout, backup._replace(flags=flags), None)
         except (StepFailed, OSError) as error:
             raise InitError(f"cannot restore: {error}; no member was stopped") from None
     # Only once the members have stopped do the backups include their last writes.
@@ -63,8 +83,11 @@ def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: 
         rollout.remotes[machine].run("stop")
     with TemporaryFile() as data_directories:
         try:
-            _create_data_directories(rollout, backup, data_directories)
-        except (StepFailed, OSError) as error:
+            if MOVE in backup.flags:
+                _move(rollout, backup, data_directories, is_resumed=folder.state.is_restoring)
+            else:
+                _create_data_directories(rollout, backup, data_directories)
+        except (InitError, OSError, tarfile.TarError) as error:
             for machine, installed in survey.installed.items():
                 was_in_use = installed.service.is_enabled or installed.service.is_running
                 if was_in_use and not folder.state.is_restoring:
@@ -99,7 +122,26 @@ def _restorer(members: list[Desired]) -> Desired:
     return max(members, key=lambda member: is_s3(member.backup_location))
 
 
-def _create_data_directories(rollout: Rollout, backup: Backup, output: IO[bytes] | None) -> None:
+def _move(rollout: Rollout, backup: Backup, output: IO[bytes], *, is_resumed: bool) -> None:
+    """Write an archive of data directories that have the stopped members' last write."""
+    # Import lazily, because this loads the whole server.
+    from pyetcd.deployment.apply.move import choose_source, fetch_logs, require_last_write
+
+    with TemporaryDirectory() as copies:
+        ends = fetch_logs(rollout, Path(copies))
+        if backup.moves_own_data and (source := choose_source(ends, is_resumed=is_resumed)):
+            rollout.say(f"The data of {source.name} includes the last write")
+            backup = backup._replace(locations=[str(source)])
+            _create_data_directories(rollout, backup, output, "is_complete=yes")
+            return
+        _create_data_directories(rollout, backup, output)
+        if ends:
+            require_last_write(ends, output, rollout.survey.desired[0].machine.name, Path(copies))
+
+
+def _create_data_directories(
+    rollout: Rollout, backup: Backup, output: IO[bytes] | None, *variables: str
+) -> None:
     """Write an archive of the restored data directories. Without `output`, only try to."""
     first = _restorer(rollout.survey.desired)
     with TemporaryFile() as backups:
@@ -109,6 +151,7 @@ def _create_data_directories(rollout: Rollout, backup: Backup, output: IO[bytes]
             "restore" if output else "try_restore",
             *(f"{name}={text}" for name, text in first.environment.items() if _is_for_s3(name)),
             f"TZ={backup.time_zone}",
+            *variables,
             "--",
             *_cluster_flags(first),
             *backup.flags,

@@ -103,8 +103,7 @@ class Run:
             if machine in survey.installed
         ]
         warning = (
-            "First, the backup is tested. Then all members are stopped, and their data is replaced"
-            f" with {backup.description}.\nThe current data stays on each machine, in the data"
+            f"{backup.plan}.\nThe current data stays on each machine, in the data"
             " directory's set-aside folder."
         )
         self._propose(survey, [*steps, *former], warning)

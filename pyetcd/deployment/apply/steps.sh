@@ -223,6 +223,8 @@ restore() {
     # root, and a flag that is implied.
     without_copies output |
         sed -n 's/, and 0 keys and 1 user of the v2 API//; s/; start the member.*//p' >&2
+    # A restore sees only the one data directory that `pyetcd apply` has compared with the others.
+    [ -z "${is_complete-}" ] || sed -i '/cannot prove that/d; /^if the old cluster took/d' notes
     without_copies notes | sed '/^add your usual flags/d; s/=N --mark-compacted/=N/' >&2
     tar -c -C restored .
 }

@@ -4,6 +4,7 @@ A location holds full backups, which etcd can restore too, and the log entries a
 
     20261224T070000Z-cdf818194e3a8c32-infra0.db          time in UTC, cluster ID, member
     changes/20261224T070000Z-cdf818194e3a8c32-infra0/    one file every few seconds
+    markers/                                             the last start or stop of each member
 
 Files are immutable and appear atomically, so members and clusters can share a location without
 locks. Files are ordered by their position in the log, because wall clocks can be wrong.
@@ -22,6 +23,7 @@ locks. Files are ordered by their position in the log, because wall clocks can b
     shortage.py      reports that space is low, or that the restorable period was shortened
     schedule.py      saves a running member's full backups
     shipper.py       ships a running member's changes from the buffer in `recent_entries.py`
+    markers.py       records whether each member is running, or where its log ended
     worker.py        runs blocking calls for `schedule.py` and `shipper.py`
     gaps.py          tells lost changes from expired ones
     replay.py        restores a full backup and applies the changes after it

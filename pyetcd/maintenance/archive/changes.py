@@ -18,6 +18,7 @@ from collections import deque
 from collections.abc import Generator, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
+from functools import cache
 from itertools import islice, starmap
 from typing import Any, Final, NamedTuple
 
@@ -76,12 +77,21 @@ class Changes(NamedTuple):
         return self.entries[count:] if time == position.time else None
 
 
+def sets_clock(entry: Entry) -> bool:
+    return entry.kind == NORMAL and entry.data.startswith(_set_clock_prefix())
+
+
+@cache
+def _set_clock_prefix() -> bytes:
+    """Return the array header and the command's number, which is not yet declared on import."""
+    return commands.encode(0, SetClock(0, 0))[:2]
+
+
 def clock_offsets(changes: Changes) -> dict[int, int]:
     """Map the index of each `SetClock` entry to its offset from cluster time to Unix time."""
-    # The first bytes of every encoded `SetClock`: the array header and the command's number
-    prefix, offsets = commands.encode(0, SetClock(0, 0))[:2], {}
+    offsets = {}
     for entry in changes.entries:
-        if entry.kind == NORMAL and entry.data.startswith(prefix):
+        if sets_clock(entry):
             with suppress(commands.BadCommand):
                 if isinstance(command := commands.decode(entry.data).command, SetClock):
                     offsets[entry.index] = command.clock - entry.time

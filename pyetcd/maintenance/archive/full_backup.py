@@ -101,6 +101,8 @@ class Summary(NamedTuple):
     shipped_index: int | None = None
     # The index of the v2 API. Release 1.4 does not record this.
     v2_index: int | None = None
+    # Whether the member's release saves the files of `markers.py`, which 1.5 does not
+    has_markers: bool = False
 
 
 class State(NamedTuple):
@@ -184,7 +186,7 @@ def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
 
 def _with_records(summary: Summary, records: list[Any]) -> Summary:
     try:
-        ancestry, beginning, spans, offset, shipped, v2_index = [*records, None, None][:6]
+        ancestry, beginning, spans, offset, shipped, v2_index, marks = [*records, *[None] * 3][:7]
         if beginning is not None:
             time, others = beginning
             beginning = Beginning(
@@ -199,6 +201,7 @@ def _with_records(summary: Summary, records: list[Any]) -> Summary:
             offset=operator.index(offset),
             shipped_index=None if shipped is None else operator.index(shipped),
             v2_index=None if v2_index is None else operator.index(v2_index),
+            has_markers=bool(marks),
         )
     except (TypeError, ValueError):
         raise ValueError("it has an invalid summary") from None

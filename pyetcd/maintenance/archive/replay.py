@@ -83,6 +83,8 @@ class Restored(NamedTuple):
     warnings: list[str]
     # An estimate of how far the highest backed-up revision is ahead of the restored revision
     later_revisions: int
+    # The old cluster's members in the restored state
+    members: Sequence[Member]
 
     @property
     def salt(self) -> str:
@@ -162,7 +164,7 @@ def read_history(
         warnings.append(f"{reason}; using the backup before it, {location}/{backup.name.file}")
         if not is_covered:
             problems.append(f"changes that only {location}/{name.file} holds may be missing")
-    last, v2, v3, _ = replay.state
+    last, v2, v3, applier = replay.state
     if (dated := v3.revision_times.time_of(v3.store.revision)) > moment:
         problems.append(
             f"revision {v3.store.revision} is dated {show_moment(dated)}, after the requested time,"
@@ -188,6 +190,7 @@ def read_history(
         problems,
         warnings,
         later,
+        applier.cluster.in_order(),
     )
 
 

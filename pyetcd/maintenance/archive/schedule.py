@@ -39,6 +39,7 @@ from pyetcd.maintenance.archive.full_backup import (
     summarize,
 )
 from pyetcd.maintenance.archive.location import Location, Upload, open_location
+from pyetcd.maintenance.archive.markers import Marker, Stop, save_marker
 from pyetcd.maintenance.archive.retention import Span, describe_retention, kept_changes, prune
 from pyetcd.maintenance.archive.shipper import Shipper
 from pyetcd.maintenance.archive.space import Space
@@ -73,6 +74,8 @@ _URGENT_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 1.0
 # How often a member checks which cluster a restore would choose
 _AMBIGUITY_SECONDS: Final = 60.0
+# How long the record of a stop may delay the shutdown
+_MARKER_SECONDS: Final = 2.0
 # How many bytes are passed to the worker at a time
 _BLOCK_BYTES: Final = 1 << 20
 _DELETED_AT_ONCE: Final[StepSize] = 50
@@ -131,11 +134,15 @@ class ScheduledBackups:
         self._saved_at = self._checked_at = -math.inf
         # Whether the backup in progress was abandoned because it held up writes
         self._is_abandoned = False
+        # Whether the location has the marker which shows that this member is running
+        self._is_marked = False
+        self._marker_due = asyncio.Event()
         self._failures = Failures(f"could not save a backup in {self._location}")
 
     def start(self) -> None:
         """Start the backup tasks now, not at the next slot, to reveal misconfiguration early."""
         log.info("%s", describe_retention(self._config))
+        self._tasks.append(asyncio.create_task(self._mark_running()))
         self._tasks.append(asyncio.create_task(self._run()))
         self._tasks.append(asyncio.create_task(self._space.run(self._worker)))
         if self._config.changes_seconds:
@@ -150,6 +157,18 @@ class ScheduledBackups:
         """Stop, and ship the last changes, so that a clean shutdown leaves a complete backup."""
         self.stop()
         await self._shipper.finish()
+
+    async def record_stop(self) -> None:
+        """Record where the log ends. Call this after `finish`, once the log can no longer grow."""
+        await self._shipper.finish()
+        try:
+            async with asyncio.timeout(_MARKER_SECONDS):
+                await self._mark(Stop.of(self._server))
+        except (BackupError, OSError) as error:
+            reason = str(error) or "the storage is too slow"
+            log.warning(
+                "could not record the stop of this member in %s: %s", self._location, reason
+            )
 
     def metrics(self) -> Iterator[Metric]:
         yield gauge(
@@ -235,6 +254,20 @@ class ScheduledBackups:
             await self._check_ambiguity()
             await asyncio.sleep(pause)
 
+    async def _mark_running(self) -> None:
+        while True:
+            self._marker_due.clear()
+            try:
+                self._is_marked = self._is_marked or await self._mark(None)
+            except (BackupError, OSError):  # The backups report storage failures.
+                await asyncio.sleep(_FIRST_RETRY_SECONDS)
+            else:
+                await self._marker_due.wait()
+
+    async def _mark(self, stop: Stop | None) -> bool:
+        marker = Marker(int(self._now()), self._server.cluster_id, self._server.member_id, stop)
+        return await self._worker.run(partial(save_marker, self._location, marker))
+
     async def _check_ambiguity(self) -> None:
         now = asyncio.get_running_loop().time()
         if self._history_id is not None and now - self._checked_at >= _AMBIGUITY_SECONDS:
@@ -316,6 +349,10 @@ class ScheduledBackups:
         self._recent.collect()
         history = self._recent.own_history(listing, self._state)
         self._is_missing = not history
+        if history:
+            self._marker_due.set()  # No marker can be saved before the first backup.
+        else:
+            self._is_marked = False  # The location may have been emptied.
         self._space.follow(history)
         return listing, history
 
@@ -336,6 +373,7 @@ class ScheduledBackups:
         summary = summary._replace(
             ancestry=ancestry_of([*history, Backup(name, 0, summary)]),
             beginning=beginning_of(history) if history else Beginning(name.time, others),
+            has_markers=True,
         )
         # Estimate the size, because the exact value requires preparing the file, which is slow.
         return Backup(name, self._state.store.size, summary)

@@ -30,7 +30,7 @@ from raft import StorageConfig
 log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 1.0
-# The backups are measured again once the spare space has changed by this fraction of the free space.
+# The backups are measured again once the spare space changes by this fraction of the free space.
 _NOTICEABLE_SHARE: Final = 1 / 64
 # The fraction of the budget for one backup's changes, which are later evicted all at once
 _PERIOD_SHARE: Final = 1 / 4

@@ -37,6 +37,7 @@ from tests.pyetcd.maintenance.archive.machines import (
     BackedUpSite,
     content_of,
     ctl,
+    stop,
     without_threads,
 )
 from tests.virtual_time import virtual
@@ -182,7 +183,7 @@ async def test_planned_move_keeps_revisions_and_history_even_with_the_force_flag
     async with BackedUpSite(tmp_path, 1) as site:
         await begin(site)
         revision, index = await write(site)
-        await site.back_up()
+        await stop(*site.machines)
         await site.lose_all_disks()
         site.move()
         (outcome,) = site.restore("--bump-revision=0")
@@ -758,4 +759,5 @@ async def test_second_move_does_not_take_the_first_clusters_entries_for_writes(
             await site.propose(GrantLease(lease, HOUR))
         for _ in range(2):
             await site.back_up()
+            await stop(*site.machines)
             assert forecast.REUSES not in await restore(site, "--bump-revision=0")

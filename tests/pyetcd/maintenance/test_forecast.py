@@ -11,7 +11,7 @@ from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS as STEP
     ("skipped", "bump", "has_evidence", "remarks"),
     [
         (0, Bump(5, 5), False, [forecast.UNCHECKED_MOVE]),
-        (0, Bump(5, 5), True, []),
+        (0, Bump(5, 5), True, [forecast.UNCHECKED_MOVE]),
         (0, Bump(5, 6), True, [forecast.REUSES]),
         (STEP, Bump(5, 5), False, [forecast.NO_EVIDENCE]),
         (STEP, Bump(5, STEP), True, []),

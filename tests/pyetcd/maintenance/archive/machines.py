@@ -46,6 +46,12 @@ def clock_of(machine: Machine) -> float:
     return 1.8e9 + asyncio.get_running_loop().time() + machine.wall_offset
 
 
+async def stop(machine: Machine) -> None:
+    """Shut a member down cleanly."""
+    await machine._process.stop()
+    await machine.kill()
+
+
 @contextmanager
 def without_threads() -> Iterator[None]:
     """Let backups take virtual time. Disks never lose power here, so nothing is flushed."""

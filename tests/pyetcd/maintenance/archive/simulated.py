@@ -95,6 +95,11 @@ class Storage:
         return [backup for history in Catalog(self).read().histories for backup in history]
 
     @property
+    def backup_files(self) -> dict[str, bytes]:
+        """The content without the markers, which members replace at every start."""
+        return {name: data for name, data in self.content.items() if "markers/" not in name}
+
+    @property
     def changes(self) -> list[str]:
         return sorted(name for name in self.content if name.endswith(".changes"))
 

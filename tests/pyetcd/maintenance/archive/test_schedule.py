@@ -82,7 +82,7 @@ def test_member_that_caught_up_from_a_snapshot_starts_a_new_chain() -> None:
         cluster.restart()
         cluster.write(5)
         assert_all_restorable(cluster)
-        assert "stopped before this gap" in storage.restore(in_gap).problems[0]
+        assert "were never saved" in storage.restore(in_gap).warnings[0]
 
 
 @pytest.mark.slow
@@ -214,7 +214,7 @@ def test_cluster_that_restarts_empty_leaves_the_good_backups_alone(
     with BackedUpCluster(1, interval=2, max_files=2) as old:
         old.write(3)
         old.run(3)
-    good = dict(old.storage.content)
+    good = old.storage.backup_files
     with BackedUpCluster(1, storage=old.storage, interval=2, max_files=2, seed=2) as new:
         new.leader.clock.jump(60 * 10**9)
         new.run(6)
@@ -321,7 +321,7 @@ def test_each_outage_of_full_backups_is_logged_and_retried_soon(
 
 def test_full_backup_announces_its_size_and_then_releases_the_history() -> None:
     with BackedUpCluster(1, changes=0) as cluster:
-        ((name, data),) = cluster.storage.content.items()
+        ((name, data),) = cluster.storage.backup_files.items()
         assert cluster.storage.announced_sizes[name] == len(data)
         cluster.write(1)
         store = cluster.leader.v3_state.store

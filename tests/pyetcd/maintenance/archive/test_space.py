@@ -365,7 +365,7 @@ def test_backups_of_another_history_are_never_deleted(
     earlier = new_volume(has_data=True, interval=4)
     earlier.overwrite(10)
     earlier.cluster.kill(earlier.cluster.leader)
-    files = {path for path in earlier.path.rglob("*") if path.is_file()}
+    files = {*earlier.path.glob("*.db"), *earlier.path.glob("changes/*/*")}
     volume = new_volume(has_data=True, seed=2)
     volume.size = volume.used + 3 * MB
     volume.overwrite(30)
@@ -381,7 +381,7 @@ def test_backups_that_another_history_crowds_out_are_reported_as_paused_until_it
     earlier.overwrite(10)
     assert earlier.is_complete()
     earlier.cluster.kill(earlier.cluster.leader)
-    files = {path for path in earlier.path.rglob("*") if path.is_file()}
+    files = {*earlier.path.glob("*.db"), *earlier.path.glob("changes/*/*")}
     volume = new_volume(has_data=False, seed=2)
     volume.size = volume.used + 50_000
     assert not volume.metric("paused")

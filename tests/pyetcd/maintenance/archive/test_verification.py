@@ -258,7 +258,7 @@ def test_files_that_expire_during_a_check_are_not_reported(
     with BackedUpCluster(1, interval=5, max_files=1) as cluster:
         cluster.write(4)
         cluster.run(0.1)
-        before = dict(cluster.storage.content)
+        before = cluster.storage.backup_files
         cluster.write(6)
     storage, after, read = cluster.storage, cluster.storage.content, cluster.storage.read
     assert before.keys().isdisjoint(after)

@@ -13,7 +13,6 @@ from pyetcd.audit.log import AuditLog
 from pyetcd.authentication.open_access import V3_IS_OPEN
 from pyetcd.authentication.passwords import Bcrypt
 from pyetcd.bootstrap.branch_start import BranchStart
-from pyetcd.bootstrap.remote import Get
 from pyetcd.bootstrap.restored_peers import RestoredPeers
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
@@ -31,6 +30,7 @@ from pyetcd.monitoring.rollback import RollbackPage
 from pyetcd.monitoring.tolerance import tolerance_metrics
 from pyetcd.pages import Ports
 from pyetcd.parsers.urls import address, is_secure
+from pyetcd.server.cluster.peer_pages import Get
 from pyetcd.server.server import MemberServer
 from pyetcd.system import real_time as time
 from pyetcd.system.process import descriptor_limit

@@ -19,7 +19,6 @@ from pyetcd import bootstrap
 from pyetcd.audit.applied import MEMBER_COMMANDS, member_targets, record_applied
 from pyetcd.audit.log import AuditLog
 from pyetcd.bootstrap import (
-    FIRST_TIME,
     Identity,
     Start,
     SuccessionWatch,
@@ -28,6 +27,7 @@ from pyetcd.bootstrap import (
     needs_conversion,
 )
 from pyetcd.bootstrap.branch_start import BranchStart
+from pyetcd.bootstrap.data_dir import FIRST_TIME
 from pyetcd.bootstrap.legacy_ports import without_busy_legacy_ports
 from pyetcd.bootstrap.without_data import Waiting
 from pyetcd.certificates.tls import Certificates

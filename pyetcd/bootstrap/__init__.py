@@ -17,15 +17,15 @@ with invalid flags has no side effects.
 This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.server.membership`).
 """
 
-from pyetcd.bootstrap.data_dir import Use, needs_conversion, used_as
-from pyetcd.bootstrap.founding import Backups, Comparison, Hooks, Survivor
+from pyetcd.bootstrap.data_dir import FIRST_TIME, Use, needs_conversion, used_as
+from pyetcd.bootstrap.evidence import Comparison, NewestBackup, Survivor
+from pyetcd.bootstrap.founding import Backups, Hooks
 from pyetcd.bootstrap.identity import BadIdentity, BootstrapError, ClusterFull, Identity
-from pyetcd.bootstrap.open_log import FIRST_TIME, first_entries, open_log
+from pyetcd.bootstrap.open_log import first_entries, open_log
 from pyetcd.bootstrap.plan import Plan, Start, find_peer_urls, plan
 from pyetcd.bootstrap.remote import Network, real_network
 from pyetcd.bootstrap.startup_ports import WaitingPorts
 from pyetcd.bootstrap.succession_watch import SuccessionWatch
-from pyetcd.bootstrap.without_data import NewestBackup
 
 __all__ = [
     "open_log",

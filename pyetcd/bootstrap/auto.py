@@ -23,18 +23,11 @@ from pyetcd.bootstrap.advice import how_to_join, how_to_replace
 from pyetcd.bootstrap.founding import QUIET_SECONDS, Founding, Hooks
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_id import draw_id, saved_id
-from pyetcd.bootstrap.remote import (
-    Failure,
-    Finding,
-    Network,
-    RemoteCluster,
-    look,
-    probe_seconds,
-    same_urls,
-)
+from pyetcd.bootstrap.remote import Failure, Finding, Network, RemoteCluster, look, same_urls
 from pyetcd.bootstrap.without_data import Waiting, WithoutData
 from pyetcd.config import Config
 from pyetcd.server.cluster.membership import Member, Membership, cluster_id
+from pyetcd.server.cluster.peer_pages import probe_seconds
 from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.startup.replacement import ACCEPTED, LATER, REFUSED, ReplaceRequest, hash_token
 from pyetcd.system.logs import NOTICE

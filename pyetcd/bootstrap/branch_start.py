@@ -20,10 +20,10 @@ from typing import Final, NamedTuple
 
 from pyetcd.bootstrap.founding import Backups
 from pyetcd.bootstrap.identity import BootstrapError
-from pyetcd.bootstrap.remote import Get, Unreachable
 from pyetcd.http import JSON_HEAD, Request
 from pyetcd.server.branches.revision_floor import Bump, agreed_floor
 from pyetcd.server.cluster.membership import Member
+from pyetcd.server.cluster.peer_pages import Get, Unreachable
 from pyetcd.server.commands import Command, RaiseRevisions, StartBranch
 from pyetcd.server.leadership.leader_priority import RAISES_REVISIONS, STARTS_BRANCHES
 from pyetcd.server.requests.waiters import Result

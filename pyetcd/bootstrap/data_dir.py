@@ -21,6 +21,13 @@ SET_ASIDE: Final = "set-aside"
 # The magic bytes at the start of a pyetcd 0.1 log file
 _OLD_LOG: Final = b"raftwal\1"
 
+# The initial cluster time in nanoseconds (2001-01-01). It cannot be 0, because the v2 store ignores
+# expiration times before the year 2000, as etcd does.
+FIRST_TIME: Final = 978_307_200_000_000_000
+
+# The name of the marker file that keeps a member from starting after it has found a rival.
+CONFLICT: Final = "CONFLICT"
+
 
 class Use(Enum):
     """A data directory's role. The values of MEMBER and PROXY are also subdirectory names."""

@@ -18,7 +18,6 @@ from typing import Final, TypeAlias
 from urllib.parse import urlencode, urlsplit
 
 from pyetcd.bootstrap.identity import BootstrapError, ClusterFull
-from pyetcd.bootstrap.remote import Unreachable
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.client.http import etcd_index
 from pyetcd.errors import KeyExists, KeyNotFound
@@ -31,6 +30,7 @@ from pyetcd.parsers.urls import (
     without_credentials,
 )
 from pyetcd.server.cluster.membership import member_id
+from pyetcd.server.cluster.peer_pages import Unreachable
 from pyetcd.system.logs import NOTICE
 
 log = logging.getLogger(__name__)

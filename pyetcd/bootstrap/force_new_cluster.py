@@ -9,7 +9,8 @@ import logging
 from contextlib import aclosing
 
 import raft
-from pyetcd.bootstrap.founding import Backups, Comparison, Hooks, Survivor
+from pyetcd.bootstrap.evidence import Comparison, Survivor
+from pyetcd.bootstrap.founding import Backups, Hooks
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_cluster import ASK_SECONDS
 from pyetcd.bootstrap.remote import Network, running_clusters

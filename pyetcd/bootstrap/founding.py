@@ -13,9 +13,10 @@ from random import Random, SystemRandom
 from typing import Final, NamedTuple, Protocol
 
 from pyetcd.bootstrap.branch_choice import Locations
+from pyetcd.bootstrap.evidence import Comparison, NewestBackup, Survivor
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.remote import Finding
-from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
+from pyetcd.bootstrap.without_data import Waiting, WithoutData
 from pyetcd.config import Config
 from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.branches.revision_floor import Revisions
@@ -50,23 +51,6 @@ class Backups(Protocol):
 
     async def highest_revisions(self, ancestry: Ancestry | None) -> Revisions:
         """Estimate how far the backups reach, for a cluster that was restored at `ancestry`."""
-
-
-class Survivor(NamedTuple):
-    """The branch of a member that is about to force a new cluster, and the end of its log."""
-
-    cluster_id: int
-    ancestry: Ancestry | None
-    raft_index: int
-
-
-class Comparison(NamedTuple):
-    # The highest revisions that the backups show
-    known: Revisions = Revisions()
-    # If the backups are ahead of the member: by how much, and how to restore them
-    advice: str = ""
-    # Whether the member has yet to raise its revisions above those of the writes that it lacks
-    needs_branch: bool = False
 
 
 class Hooks(NamedTuple):

@@ -11,10 +11,11 @@ from typing import Final
 
 from pyetcd.bootstrap.advice import already_bootstrapped, how_to_join
 from pyetcd.bootstrap.identity import BootstrapError, Identity
-from pyetcd.bootstrap.remote import Network, RemoteCluster, first_cluster, probe_seconds, same_urls
+from pyetcd.bootstrap.remote import Network, RemoteCluster, first_cluster, same_urls
 from pyetcd.config import Config
 from pyetcd.parsers.urls import format_urls_map
 from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.cluster.peer_pages import probe_seconds
 
 # How long to wait for the first response from a running member.
 ASK_SECONDS: Final = 10.0

@@ -13,17 +13,12 @@ from typing import Final
 from pyetcd.bootstrap.advice import already_bootstrapped, how_to_join
 from pyetcd.bootstrap.founding import BACKUP_SECONDS, Backups, describe_failed_listing
 from pyetcd.bootstrap.identity import BootstrapError, Identity
-from pyetcd.bootstrap.remote import (
-    Network,
-    RemoteCluster,
-    probe_seconds,
-    running_clusters,
-    same_urls,
-)
+from pyetcd.bootstrap.remote import Network, RemoteCluster, running_clusters, same_urls
 from pyetcd.bootstrap.without_data import Waiting
 from pyetcd.config import Config
 from pyetcd.parsers.urls import format_urls_map
 from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.cluster.peer_pages import probe_seconds
 
 log = logging.getLogger(__name__)
 

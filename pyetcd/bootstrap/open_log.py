@@ -6,17 +6,19 @@ from contextlib import ExitStack
 from typing import Final
 
 import raft
+from pyetcd.bootstrap.data_dir import FIRST_TIME
 from pyetcd.bootstrap.force_new_cluster import force_new_cluster
 from pyetcd.bootstrap.founding import Hooks
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_id import forget_id
 from pyetcd.bootstrap.plan import Plan, Start, plan
-from pyetcd.bootstrap.remote import Answer, Network
+from pyetcd.bootstrap.remote import Network
 from pyetcd.bootstrap.set_aside import has_snapshots, require_space, set_aside
 from pyetcd.bootstrap.succession import check_conflict
 from pyetcd.config import AUTO, Config, ConfigError
 from pyetcd.server.branches.revision_floor import Bump
 from pyetcd.server.cluster.membership import Member
+from pyetcd.server.cluster.peer_pages import Answer
 from pyetcd.server.commands import AddMember, Command, config_change, encode
 
 log = logging.getLogger(__name__)
@@ -29,9 +31,6 @@ _UNUSABLE: Final = (
     raft.UnrecognizedLog,
     raft.DirectoryOutdated,
 )
-# The initial cluster time in nanoseconds (2001-01-01). It cannot be 0, because the v2 store ignores
-# expiration times before the year 2000, as etcd does.
-FIRST_TIME: Final = 978_307_200_000_000_000
 
 
 async def open_log(

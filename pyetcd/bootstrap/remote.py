@@ -16,11 +16,16 @@ from ssl import SSLContext
 from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.bootstrap.branch_choice import Copy
+from pyetcd.bootstrap.evidence import NewestBackup
 from pyetcd.bootstrap.identity import Identity
-from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
-from pyetcd.config import Config
+from pyetcd.bootstrap.without_data import Waiting, WithoutData
 from pyetcd.parsers.urls import Urls
 from pyetcd.server.cluster.membership import MAX_ID, BadMembers, Member, members_from_peer_json
+from pyetcd.server.cluster.peer_pages import (
+    Answer,
+    Get,
+    Unreachable,
+)
 from raft.transport import Network as PeerNetwork
 from raft.transport.addresses import address_text, describe, dialed, is_path, parse_url
 from raft.transport.connection import dial as dial_member
@@ -37,28 +42,9 @@ RESOLVE_SECONDS: Final = 10.0
 # Timeout for each step of the handshake in `ask_member`.
 ASK_SECONDS: Final = 10.0
 
-# A member that has a root password adds this header to `/members` until its cluster has started, so
-# that initial members without the password enable authentication too.
-ROOT_PASSWORD_HEADER: Final = b"X-Pyetcd-Initial-Auth: true\r\n"
-
 _TIMED_OUT: Final = "no response in"
 _NOT_HTTP: Final = "did not send a valid HTTP response"
 _CLOSE: Final = {"Connection": "close"}
-
-
-class Unreachable(Exception):
-    """No valid HTTP response was received from a URL."""
-
-
-class Answer(NamedTuple):
-    """The parts of an HTTP response that bootstrapping uses."""
-
-    status: int
-    # The X-Etcd-Cluster-ID header, or "" if it is missing.
-    cluster_id: str
-    body: bytes
-    # Whether the member is creating a cluster with a root password; see `ROOT_PASSWORD_HEADER`.
-    has_root_password: bool = False
 
 
 class RemoteCluster(NamedTuple):
@@ -91,13 +77,6 @@ class Failure(NamedTuple):
 Finding: TypeAlias = RemoteCluster | WithoutData | Failure
 
 
-def probe_seconds(config: Config, at_least: float) -> float:
-    """Return the timeout for each step of a request to a member that may be down."""
-    return max(at_least, config.election_milliseconds / 1000)
-
-
-# Sends a GET request to a URL. Raises Unreachable if there is no valid response.
-Get: TypeAlias = Callable[[str], Awaitable[Answer]]
 # Sends a request as part of a peer handshake, and returns the response. See `ask_member`.
 Ask: TypeAlias = Callable[[str, Hello], Awaitable[str]]
 # Resolves a host name to an IP address. Returns None if the lookup fails.

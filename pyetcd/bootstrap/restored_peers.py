@@ -10,10 +10,10 @@ import json
 import logging
 from typing import Final
 
-from pyetcd.bootstrap.remote import Get, Unreachable
 from pyetcd.http import JSON_HEAD, Request
 from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.cluster.membership import Member
+from pyetcd.server.cluster.peer_pages import Get, Unreachable
 from pyetcd.server.server import MemberServer
 from pyetcd.server.startup.readiness import COMPLAINT_SECONDS
 

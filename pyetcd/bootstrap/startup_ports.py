@@ -11,7 +11,6 @@ from collections.abc import Coroutine, Iterable
 from random import Random
 from typing import Any, Final, NoReturn, Self, cast
 
-from pyetcd.bootstrap.remote import ROOT_PASSWORD_HEADER
 from pyetcd.bootstrap.without_data import NO_DATA, Dialer, Waiting
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
@@ -19,6 +18,7 @@ from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Limits, Listener, Request, Route,
 from pyetcd.http.ports import Port, serve
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.parsers.urls import address, is_secure
+from pyetcd.server.cluster.peer_pages import ROOT_PASSWORD_HEADER
 from pyetcd.system import real_time as time
 from raft.transport import Network
 from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, decode_hello

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from pyetcd.bootstrap.data_dir import CONFLICT
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.remote import Network, RemoteCluster, look, same_urls
 from pyetcd.config import Config
@@ -18,8 +19,6 @@ from pyetcd.server.cluster.membership import MAX_EXACT_ID, Member, Membership
 from pyetcd.system.files import flush_directory
 from raft.transport.handshake import Hello
 
-# The name of the marker file that keeps a member from starting after it has found a rival.
-CONFLICT: Final = "CONFLICT"
 # Timeout for each step of fetching a peer's member list.
 _LOOK_SECONDS: Final = 4.0
 # How many times a removed member polls the others, once a second, before shutting down.

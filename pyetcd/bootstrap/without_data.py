@@ -6,24 +6,11 @@
 import json
 from typing import Final, NamedTuple
 
-from pyetcd.bootstrap.branch_choice import Copy
+from pyetcd.bootstrap.evidence import NewestBackup
 from pyetcd.parsers.urls import Urls
 from pyetcd.server.cluster.membership import Member
 
 NO_DATA: Final = "this member has no data and is looking for its cluster"
-
-
-class NewestBackup(NamedTuple):
-    """The newest full backup in a member's `--backup-dir`."""
-
-    # The backup's path, or "" if there is no backup. File names sort chronologically.
-    path: str = ""
-    # The backup's cluster ID and generation, which identify its history; "" for an unreadable file.
-    history: str = ""
-    # The index of the last entry that can be restored, including the changes after the backup.
-    last_index: int = 0
-    # All readable histories in the location. Release 1.3 does not send these.
-    copies: tuple[Copy, ...] = ()
 
 
 class WithoutData(NamedTuple):

@@ -5,7 +5,8 @@ from collections.abc import Callable
 from threading import Event
 from typing import Final, TypeVar
 
-from pyetcd.bootstrap import BootstrapError, Comparison, Identity, NewestBackup, Survivor
+from pyetcd.bootstrap.evidence import Comparison, NewestBackup, Survivor
+from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.config import Config
 from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.branches import Branches

@@ -18,8 +18,8 @@ from ssl import SSLContext
 from typing import Final
 
 import raft
-from pyetcd.bootstrap import Identity
 from pyetcd.bootstrap.data_dir import UNFINISHED
+from pyetcd.bootstrap.identity import Identity
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.config.audit import AUDIT_DIRECTORY
 from pyetcd.config.flags import FLAGS

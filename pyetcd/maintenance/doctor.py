@@ -18,9 +18,8 @@ import pyetcd.server.apply
 import pyetcd.v2.state
 import pyetcd.v3.machine.state  # noqa: F401
 import raft
-from pyetcd.bootstrap import BadIdentity, Identity
-from pyetcd.bootstrap.data_dir import SET_ASIDE
-from pyetcd.bootstrap.succession import CONFLICT
+from pyetcd.bootstrap.data_dir import CONFLICT, SET_ASIDE
+from pyetcd.bootstrap.identity import BadIdentity, Identity
 from pyetcd.maintenance import release_0_1
 from pyetcd.maintenance.live import despite_deletions, inspect_live
 from pyetcd.server.commands import BadCommand, decode

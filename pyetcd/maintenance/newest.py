@@ -9,7 +9,8 @@ from pathlib import Path
 from threading import Event
 from typing import Final
 
-from pyetcd.bootstrap import Identity, NewestBackup
+from pyetcd.bootstrap.evidence import NewestBackup
+from pyetcd.bootstrap.identity import Identity
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Catalog, History, last_index
 from pyetcd.maintenance.archive.choice.best_copy import read_archive

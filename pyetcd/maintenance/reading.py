@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import raft
-from pyetcd.bootstrap import BadIdentity, Identity
 from pyetcd.bootstrap.data_dir import first_bytes
+from pyetcd.bootstrap.identity import BadIdentity, Identity
 from pyetcd.maintenance import release_0_1
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.files import (

@@ -19,7 +19,8 @@ import pyetcd.server.apply
 import pyetcd.v2.state
 import pyetcd.v3.machine.state  # noqa: F401
 import raft
-from pyetcd.bootstrap import FIRST_TIME, Identity
+from pyetcd.bootstrap.data_dir import FIRST_TIME
+from pyetcd.bootstrap.identity import Identity
 from pyetcd.server.apply import encode_head
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.commands import (

@@ -14,7 +14,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from pyetcd.bootstrap.remote import Get, Unreachable, probe_seconds
 from pyetcd.http import JSON_HEAD, Request, error
 from pyetcd.monitoring.disk_probes import after_probe
 from pyetcd.monitoring.links import BrokenLink
@@ -24,6 +23,7 @@ from pyetcd.monitoring.shared_rounds import SharedRounds
 from pyetcd.monitoring.verdict import judge
 from pyetcd.parsers.urls import Urls
 from pyetcd.server.cluster.membership import Member
+from pyetcd.server.cluster.peer_pages import Get, Unreachable, probe_seconds
 from pyetcd.server.server import MemberServer
 from raft import STALL_SECONDS
 from raft.transport.dialing import StepTimeout, step_timeout

@@ -7,10 +7,10 @@ report, which earlier releases also serve.
 import logging
 from collections.abc import Callable
 
-from pyetcd.bootstrap.remote import Get
 from pyetcd.monitoring.cluster_health import observe_peer
 from pyetcd.monitoring.shared_rounds import SharedRounds
 from pyetcd.monitoring.tolerance import Members, is_quorum, observe_members
+from pyetcd.server.cluster.peer_pages import Get
 from pyetcd.server.server import MemberServer
 
 log = logging.getLogger(__name__)

@@ -3,7 +3,7 @@
 import shlex
 from typing import Final
 
-from pyetcd.bootstrap import Comparison, Survivor
+from pyetcd.bootstrap.evidence import Comparison, Survivor
 from pyetcd.maintenance.archive.branches import Branches, ancestry_of
 from pyetcd.maintenance.archive.catalog import History
 from pyetcd.maintenance.archive.choice.survey import current_histories

@@ -18,7 +18,7 @@ except ImportError:
 from crc32c import crc32c
 
 from pyetcd.bbolt import Database, is_database
-from pyetcd.bootstrap import FIRST_TIME
+from pyetcd.bootstrap.data_dir import FIRST_TIME
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.log import read_entries
 from pyetcd.maintenance.etcd.v2 import V2Replay

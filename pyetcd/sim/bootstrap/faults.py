@@ -11,7 +11,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
-from pyetcd.bootstrap.succession import CONFLICT
+from pyetcd.bootstrap.data_dir import CONFLICT
 from pyetcd.sim.bootstrap.site import SPLIT_SECONDS, Site
 from pyetcd.sim.machine import Machine
 from pyetcd.sim.machine_clients import MEMBER_FLAGS, MachineClients

@@ -3,8 +3,9 @@
 import asyncio
 from dataclasses import dataclass, field
 
-from pyetcd.bootstrap.remote import Answer, Network, Unreachable
+from pyetcd.bootstrap.remote import Network
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.cluster.peer_pages import Answer, Unreachable
 from raft.transport.handshake import Hello
 
 

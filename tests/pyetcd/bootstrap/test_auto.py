@@ -10,11 +10,11 @@ from pyetcd.bootstrap import BootstrapError, Hooks, Identity, Plan, Start, plan
 from pyetcd.bootstrap.auto import BREAK_SECONDS, REMIND_SECONDS, AutoStart
 from pyetcd.bootstrap.founding import QUIET_SECONDS
 from pyetcd.bootstrap.new_id import draw_id, forget_id, saved_id
-from pyetcd.bootstrap.remote import Answer, Unreachable
 from pyetcd.bootstrap.without_data import Dialer
 from pyetcd.config import parse
 from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.cluster.membership import Member, Membership, cluster_id
+from pyetcd.server.cluster.peer_pages import Answer, Unreachable
 from pyetcd.server.startup.replacement import ReplaceRequest
 from raft import DirectoryOutdated
 from raft.testing import virtual_time

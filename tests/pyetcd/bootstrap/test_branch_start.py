@@ -13,7 +13,6 @@ import pytest
 
 import raft
 from pyetcd.bootstrap.branch_start import BranchStart
-from pyetcd.bootstrap.remote import Answer, Unreachable
 from pyetcd.maintenance import forecast
 from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.directory import Directory
@@ -24,6 +23,7 @@ from pyetcd.server.branches.revision_floor import (
     floor_at,
 )
 from pyetcd.server.cluster.membership import Member
+from pyetcd.server.cluster.peer_pages import Answer, Unreachable
 from pyetcd.server.commands import RaiseRevisions
 from pyetcd.server.leadership.leader_priority import RAISES_REVISIONS
 from pyetcd.v2 import commands as v2_commands

@@ -19,9 +19,9 @@ from pyetcd.bootstrap.discovery import (
     http_ask,
     real_discovery,
 )
-from pyetcd.bootstrap.remote import Unreachable
 from pyetcd.config import parse
 from pyetcd.server.cluster.membership import member_id
+from pyetcd.server.cluster.peer_pages import Unreachable
 from tests.pyetcd.bootstrap.network import FakeNetwork
 
 pytestmark = pytest.mark.asyncio

@@ -7,14 +7,16 @@ from random import Random
 
 import pytest
 
-from pyetcd.bootstrap import BootstrapError, Hooks, Identity, NewestBackup, Plan, Start, plan
+from pyetcd.bootstrap import BootstrapError, Hooks, Identity, Plan, Start, plan
 from pyetcd.bootstrap.branch_choice import Copy, Mark
+from pyetcd.bootstrap.evidence import NewestBackup
 from pyetcd.bootstrap.founding import BACKUP_SECONDS, QUIET_SECONDS, Founding
-from pyetcd.bootstrap.remote import Answer, Finding, look
+from pyetcd.bootstrap.remote import Finding, look
 from pyetcd.bootstrap.without_data import Waiting
 from pyetcd.config import parse
 from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.cluster.membership import Membership, cluster_id
+from pyetcd.server.cluster.peer_pages import Answer
 from raft.testing import virtual_time
 from tests.pyetcd.bootstrap.network import FakeNetwork
 from tests.pyetcd.bootstrap.world import FLAGS_ID, PEERS, A, B, C, World

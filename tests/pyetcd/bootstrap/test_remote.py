@@ -12,8 +12,6 @@ from aiohttp.test_utils import TestServer, unused_port
 
 from pyetcd.bootstrap.remote import (
     MAX_ANSWER_BYTES,
-    Answer,
-    Unreachable,
     first_cluster,
     http_get,
     resolve_host,
@@ -22,6 +20,7 @@ from pyetcd.bootstrap.remote import (
 )
 from pyetcd.certificates.clients import system_context
 from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.cluster.peer_pages import Answer, Unreachable
 from tests.pyetcd.bootstrap.network import FakeNetwork
 
 pytestmark = pytest.mark.asyncio

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from pyetcd.bootstrap.remote import Answer
 from pyetcd.bootstrap.restored_peers import RestoredPeers
 from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.cluster.peer_pages import Answer
 from pyetcd.server.startup.readiness import COMPLAINT_SECONDS
 from raft.testing import virtual_time
 from tests.pyetcd.bootstrap.network import FakeNetwork

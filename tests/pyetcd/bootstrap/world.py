@@ -3,10 +3,11 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from pyetcd.bootstrap.remote import Answer, Network
+from pyetcd.bootstrap.remote import Network
 from pyetcd.bootstrap.without_data import Dialer, Waiting
 from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.cluster.peer_pages import Answer
 from raft import MemberRemoved
 from raft.transport.handshake import Hello
 from tests.pyetcd.bootstrap.network import FakeNetwork

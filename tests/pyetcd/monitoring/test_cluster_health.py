@@ -5,10 +5,10 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from pyetcd.bootstrap.remote import Answer, Unreachable
 from pyetcd.monitoring.cluster_health import ClusterHealth, observe_peer
 from pyetcd.monitoring.report import Report
 from pyetcd.monitoring.shared_rounds import PAUSE_SECONDS
+from pyetcd.server.cluster.peer_pages import Answer, Unreachable
 from tests.http import Wire, request
 from tests.pyetcd.fake_server import FIRST, SECOND, THIRD, FakeServer
 from tests.virtual_time import virtual

@@ -5,11 +5,11 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from pyetcd.bootstrap.remote import Answer
 from pyetcd.monitoring.cluster_health import ClusterHealth
 from pyetcd.monitoring.disk_probes import ScrapeProbes
 from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.monitoring.report import Report
+from pyetcd.server.cluster.peer_pages import Answer
 from pyetcd.server.serving import DISK_STALLED
 from tests.http import Wire, request
 from tests.pyetcd.fake_server import FIRST, SECOND, FakeServer

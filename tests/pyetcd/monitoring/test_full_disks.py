@@ -5,9 +5,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from pyetcd.bootstrap.remote import Answer, Unreachable
 from pyetcd.monitoring.full_disks import FullDisks
 from pyetcd.monitoring.report import Report
+from pyetcd.server.cluster.peer_pages import Answer, Unreachable
 from tests.pyetcd.fake_server import FIRST, SECOND, THIRD, FakeServer
 from tests.virtual_time import virtual
 

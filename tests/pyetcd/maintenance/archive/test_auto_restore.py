@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.bootstrap import BootstrapError, NewestBackup, Survivor
+from pyetcd.bootstrap import BootstrapError
+from pyetcd.bootstrap.evidence import NewestBackup, Survivor
 from pyetcd.config import parse
 from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.auto_restore import AutoRestore

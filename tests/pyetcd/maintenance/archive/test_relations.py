@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from pyetcd.bootstrap import Survivor
+from pyetcd.bootstrap.evidence import Survivor
 from pyetcd.maintenance.archive import latecomer, survivor
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing

@@ -138,7 +138,7 @@ test-slow-docs: $(TOOLS)
 
 CLIENTS := clients pyetcd/client pyetcd/ctl
 test-slow-pyetcd: $(TOOLS)
-	$(SLOW) tests/pyetcd $(addprefix --ignore tests/,pyetcd/sim pyetcd/maintenance $(CLIENTS))
+	$(SLOW) tests/pyetcd $(addprefix --ignore tests/,pyetcd/maintenance $(CLIENTS))
 
 test-slow-backups: $(TOOLS)
 	$(SLOW) tests/pyetcd/maintenance
@@ -147,12 +147,12 @@ test-slow-clients: $(TOOLS)
 	$(SLOW) $(addprefix tests/,$(CLIENTS))
 
 # These run in virtual time. CI gives them a low priority, hence the long timeout.
-SIMULATIONS := simulations pyetcd/sim raft/sim mutants
+SIMULATIONS := simulations scripts/sim raft/sim mutants
 test-slow-sim: $(TOOLS)
 	$(SLOW) --timeout=900 $(addprefix tests/,$(SIMULATIONS))
 
 test-slow-scripts: $(TOOLS)
-	$(SLOW) tests/scripts
+	$(SLOW) tests/scripts --ignore tests/scripts/sim
 
 test-slow-others: $(TOOLS)
 	$(SLOW) $(addprefix --ignore tests/,cluster docs pyetcd clients scripts $(SIMULATIONS))
@@ -168,7 +168,7 @@ test-extended: $(TOOLS) site test-wheel test-pure
 
 # Tests the compiled modules, also in real members, in the environment of the target's first prerequisite.
 # Tests that replace parts of the sources are left out, as are the simulators and the reader of etcd's files.
-UNCOMPILED := raft/sim raft/lab pyetcd/sim pyetcd/bbolt
+UNCOMPILED := raft/sim raft/lab pyetcd/bbolt
 PYTEST_COMPILED = PYTHONSAFEPATH=1 $(<D)/bin/python -m pytest -q -o pythonpath=
 # Makes warnings errors in the members' processes too, except for mypyc's (see pyproject.toml).
 STRICT := PYTHONWARNINGS='error,ignore:the (type'
@@ -188,8 +188,8 @@ test-wheel: $(WHEEL)
 test-conda: $(CONDA_WHEEL)
 	$(TEST_COMPILED)
 	$(PYTEST_COMPILED) $(addprefix tests/pyetcd/v3/services/,test_coroutines.py test_tokens.py)
-	$(<D)/bin/python -W error -m pyetcd.sim --seeds 1
-	$(<D)/bin/python -W error -m pyetcd.sim.coordination --seeds 1
+	$(<D)/bin/python -W error -m scripts.sim --seeds 1
+	$(<D)/bin/python -W error -m scripts.sim.coordination --seeds 1
 
 wheel: $(WHEEL)
 
@@ -255,13 +255,13 @@ sim: $(RUNTIME)
 	$(if $(SEED),$(BIN)/python -m raft.sim $(SEED),$(SIMULATE) --seconds $(or $(SECONDS),40))
 
 sim-pyetcd: $(RUNTIME)
-	$(BIN)/python -m pyetcd.sim $(if $(SEED),$(SEED),--seeds 200)
+	$(BIN)/python -m scripts.sim $(if $(SEED),$(SEED),--seeds 200)
 
 sim-coordination: $(RUNTIME)
-	$(BIN)/python -m pyetcd.sim.coordination $(if $(SEED),$(SEED),--seeds 200)
+	$(BIN)/python -m scripts.sim.coordination $(if $(SEED),$(SEED),--seeds 200)
 
 sim-links: $(RUNTIME)
-	$(BIN)/python -m pyetcd.sim.links $(if $(SEED),--seed $(SEED))
+	$(BIN)/python -m scripts.sim.links $(if $(SEED),--seed $(SEED))
 
 # Under two minutes. The seeds start at the commit's hash, so each commit tries new ones.
 # CI gives them a low priority, hence the long timeout.

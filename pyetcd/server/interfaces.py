@@ -1,6 +1,6 @@
 """The interfaces through which a server uses Raft and its peer connections.
 
-`pyetcd/sim/node.py` implements them for the simulation.
+`scripts/sim/node.py` implements them for the simulation.
 """
 
 from collections.abc import Callable, Iterable

@@ -1,6 +1,6 @@
 """The interface through which the simulation drives a replicated state machine and its clients.
 
-`raft.sim.workload` implements it for simple registers, and `pyetcd.sim` for whole members.
+`raft.sim.workload` implements it for simple registers, and `scripts.sim` for whole members.
 """
 
 import random

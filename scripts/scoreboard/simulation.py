@@ -9,12 +9,12 @@ import logging
 import sys
 from typing import Any, Final
 
-from pyetcd.sim import simulate_world
-from pyetcd.sim.actor import Actor
-from pyetcd.sim.member import SimulatedMember
-from pyetcd.sim.options import draw_bystanders
-from pyetcd.sim.v3 import bystanders as v3_bystanders
 from raft.sim import MILLISECOND
+from scripts.sim import simulate_world
+from scripts.sim.actor import Actor
+from scripts.sim.member import SimulatedMember
+from scripts.sim.options import draw_bystanders
+from scripts.sim.v3 import bystanders as v3_bystanders
 
 SAMPLE_US: Final = 5 * MILLISECOND
 

@@ -9,7 +9,6 @@ from typing import Any, Final, TypeAlias
 
 import grpc
 
-from pyetcd.sim.v3.channel import OnAnswer
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.auth_service import AuthenticateRequest
@@ -22,6 +21,7 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.messages.services import SERVICES
 from raft.sim import SECOND
 from raft.sim.clock import Clock
+from scripts.sim.v3.channel import OnAnswer
 from scripts.soak.endpoints import Endpoint
 from scripts.soak.members import RECOVERY_SECONDS, Unhealthy
 from scripts.soak.names import PASSWORD, USER
@@ -71,7 +71,7 @@ class RealClock(Clock):
 
 
 class GrpcChannel:
-    """Implements `pyetcd.sim.v3.channel.Channel` for a real member."""
+    """Implements `scripts.sim.v3.channel.Channel` for a real member."""
 
     def __init__(
         self,

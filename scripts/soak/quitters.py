@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from pyetcd.sim.network.link import do_nothing
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
@@ -22,6 +21,7 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
 )
 from scripts.harness.processes import key_path
+from scripts.sim.network.link import do_nothing
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import Http, NoAnswer
 from scripts.soak.members import Member, Unhealthy

@@ -9,13 +9,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from pyetcd.sim.records.v3 import ALL
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest
 from raft.sim.clock import Clock
 from scripts.harness.deployment import DeployedMember, Deployment
 from scripts.harness.processes import IMPORT_PATH, key_path
 from scripts.harness.processes import Member as Process
+from scripts.sim.records.v3 import ALL
 from scripts.soak import checks
 from scripts.soak.endpoints import Endpoint
 from scripts.soak.faults import Fault, Scene

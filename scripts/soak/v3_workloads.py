@@ -7,14 +7,14 @@ import time
 from collections import Counter
 from typing import Any, Final
 
-from pyetcd.sim.records.v3 import ALL, V3History
-from pyetcd.sim.v3.clients import V3Client
-from pyetcd.sim.v3.watchers import EVERYTHING, RANGES, V3Watcher
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseLeasesRequest
 from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, RangeRequest
 from raft.sim import MILLISECOND, Options, Unsafe, World
+from scripts.sim.records.v3 import ALL, V3History
+from scripts.sim.v3.clients import V3Client
+from scripts.sim.v3.watchers import EVERYTHING, RANGES, V3Watcher
 from scripts.soak import checks
 from scripts.soak.checks import SECOND_NS, Hold
 from scripts.soak.grpc_channel import Channels, RealClock

@@ -15,13 +15,13 @@ from typing import Any, NamedTuple
 import raft
 from pyetcd.client import Lease, LeaseLost, v2
 from pyetcd.client.v3.lease import create, kept_alive
-from pyetcd.sim.coordination.calls import GrpcCall
-from pyetcd.sim.coordination.machine import ClientMachine, Route
-from pyetcd.sim.coordination.sockets import create_client, simulated_system
 from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
 from raft import objects
 from raft.sim import SECOND
 from raft.testing import Cluster, VirtualLoop
+from scripts.sim.coordination.calls import GrpcCall
+from scripts.sim.coordination.machine import ClientMachine, Route
+from scripts.sim.coordination.sockets import create_client, simulated_system
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.virtual_time import no_loose_errors
 

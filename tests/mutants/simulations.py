@@ -7,30 +7,30 @@ from random import Random
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from pyetcd.sim import bootstrap, draw_world, links, simulate_world
-from pyetcd.sim.coordination import simulate_scenario
-from pyetcd.sim.coordination.scenario import (
+from raft.lab.mutants import mutant
+from raft.sim import Options, Outcome, Say, Verdict
+from scripts.sim import bootstrap, draw_world, links, simulate_world
+from scripts.sim.coordination import simulate_scenario
+from scripts.sim.coordination.scenario import (
     draw_leases,
     draw_locks,
     draw_routes,
     draw_services,
     draw_watches,
 )
-from pyetcd.sim.options import draw_bad_clients, draw_idle_watches, draw_permissions
-from raft.lab.mutants import mutant
-from raft.sim import Options, Outcome, Say, Verdict
+from scripts.sim.options import draw_bad_clients, draw_idle_watches, draw_permissions
 
-PYETCD: Final = "pyetcd.sim"
-BAD_CLIENTS: Final = "pyetcd.sim --bad-clients"
-PERMISSIONS: Final = "pyetcd.sim --permissions"
-IDLE_WATCHES: Final = "pyetcd.sim --idle-watches"
-LOCKS: Final = "pyetcd.sim.coordination --locks"
-SERVICES: Final = "pyetcd.sim.coordination --services"
-LEASES: Final = "pyetcd.sim.coordination --leases"
-WATCHES: Final = "pyetcd.sim.coordination --watches"
-ROUTES: Final = "pyetcd.sim.coordination --routes"
-LINKS: Final = "pyetcd.sim.links"
-BOOTSTRAP: Final = "pyetcd.sim.bootstrap"
+PYETCD: Final = "scripts.sim"
+BAD_CLIENTS: Final = "scripts.sim --bad-clients"
+PERMISSIONS: Final = "scripts.sim --permissions"
+IDLE_WATCHES: Final = "scripts.sim --idle-watches"
+LOCKS: Final = "scripts.sim.coordination --locks"
+SERVICES: Final = "scripts.sim.coordination --services"
+LEASES: Final = "scripts.sim.coordination --leases"
+WATCHES: Final = "scripts.sim.coordination --watches"
+ROUTES: Final = "scripts.sim.coordination --routes"
+LINKS: Final = "scripts.sim.links"
+BOOTSTRAP: Final = "scripts.sim.bootstrap"
 
 
 def _check_links(seed: int) -> None:

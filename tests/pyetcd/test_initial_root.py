@@ -9,8 +9,6 @@ import pytest
 
 from pyetcd.initial_root import InitialRoot, has_only_initial_root, locking_commands
 from pyetcd.server.commands import Command, version_of
-from pyetcd.sim.bootstrap.site import Site
-from pyetcd.sim.machine import Machine
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.shared_root import LOCKED
 from pyetcd.v2.state import V2State
@@ -18,6 +16,8 @@ from pyetcd.v2.users import V2Auth
 from pyetcd.v3.machine import commands as v3_commands
 from pyetcd.v3.machine.state import V3State
 from raft.testing import virtual_time
+from scripts.sim.bootstrap.site import Site
+from scripts.sim.machine import Machine
 
 pytestmark = pytest.mark.slow
 

@@ -10,11 +10,11 @@ from functools import cache
 from random import Random
 from typing import Any, Final, TypeVar
 
-import pyetcd.sim
 import raft.sim
-from pyetcd.sim import coordination, links
-from pyetcd.sim.bootstrap import __main__ as bootstrap
-from pyetcd.sim.links.__main__ import replay_command as replay_link_case
+import scripts.sim
+from scripts.sim import coordination, links
+from scripts.sim.bootstrap import __main__ as bootstrap
+from scripts.sim.links.__main__ import replay_command as replay_link_case
 from tests.pyetcd.maintenance.archive import life
 from tests.simulations.runner import Simulator
 
@@ -82,10 +82,10 @@ def _check_life(run: str) -> None:
 SIMULATORS: Final = {
     "raft": _built_on_simulation("raft.sim", raft.sim.draw, raft.sim.parse, raft.sim.simulate),
     "pyetcd": _built_on_simulation(
-        "pyetcd.sim", pyetcd.sim.draw_world, pyetcd.sim.parse, pyetcd.sim.simulate_world
+        "scripts.sim", scripts.sim.draw_world, scripts.sim.parse, scripts.sim.simulate_world
     ),
     "coordination": _built_on_simulation(
-        "pyetcd.sim.coordination",
+        "scripts.sim.coordination",
         coordination.draw_scenario,
         coordination.parse,
         coordination.simulate_scenario,

@@ -33,8 +33,8 @@ def test_run_that_has_failed_before_passes(name: str, run: str) -> None:
 LIVES = "tests.pyetcd.maintenance.archive"
 STARTS = {
     "raft.sim.simulation.limits_of": lambda options: options,
-    "pyetcd.sim.links.check": lambda case, seed: (str(case), case.chaos_seed, seed),
-    "pyetcd.sim.bootstrap.faults.Site": lambda _directory, *parameters: parameters,
+    "scripts.sim.links.check": lambda case, seed: (str(case), case.chaos_seed, seed),
+    "scripts.sim.bootstrap.faults.Site": lambda _directory, *parameters: parameters,
     f"{LIVES}.years.Years.run": lambda life, rounds: ("years", life.rng.random(), rounds),
     f"{LIVES}.recoveries.Recoveries.run": lambda life, rounds: (life.rng.random(), rounds),
 }

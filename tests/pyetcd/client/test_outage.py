@@ -5,9 +5,9 @@ from itertools import pairwise
 
 from pyetcd.client.errors import Refused, Unavailable
 from pyetcd.client.outage import Outage
-from pyetcd.sim.coordination.loop import ClientLoop
 from raft.sim import SECOND, Options, World
 from raft.testing.virtual_time import virtual_time
+from scripts.sim.coordination.loop import ClientLoop
 
 
 def retry(tasks: int, is_down) -> tuple[list[float], list[float]]:

@@ -15,8 +15,8 @@ from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.full_backup import capture_backup
 from pyetcd.maintenance.forecast import UNCHECKED_MOVE
 from pyetcd.maintenance.reading import read
-from pyetcd.sim.machine import Machine
 from pyetcd.v3.messages.rpc import PutRequest
+from scripts.sim.machine import Machine
 from tests.pyetcd.maintenance.archive.machines import (
     BackedUpSite,
     Outcome,

@@ -6,17 +6,17 @@ from typing import Any
 import pytest
 
 from pyetcd.server.commands import Command
-from pyetcd.sim import Load
-from pyetcd.sim.application import Etcd
-from pyetcd.sim.member import SimulatedMember
-from pyetcd.sim.records.v2 import History
-from pyetcd.sim.records.v2_rights import Rights
-from pyetcd.sim.records.v3 import V3History
 from pyetcd.v2.commands import CreateInOrder, Set
 from pyetcd.v2.store import Store
 from pyetcd.v3.store import Store as V3Store
 from raft.consensus import core
 from raft.sim import SECOND, Options, Simulation
+from scripts.sim import Load
+from scripts.sim.application import Etcd
+from scripts.sim.member import SimulatedMember
+from scripts.sim.records.v2 import History
+from scripts.sim.records.v2_rights import Rights
+from scripts.sim.records.v3 import V3History
 
 
 class SimulatedCluster:

@@ -4,8 +4,8 @@ from pyetcd.config import parse
 from pyetcd.http.budget import ConnectionBudget
 from pyetcd.server.memory import plan as memory_plan
 from pyetcd.server.memory_guard import MemoryGuard
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.compaction import AutoCompaction
+from scripts.sim.member import SimulatedMember
 from tests.pyetcd.v3.services.clients import set_quota
 
 

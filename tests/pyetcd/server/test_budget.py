@@ -13,7 +13,6 @@ from pyetcd.server import apply, tables
 from pyetcd.server.chunks import join, split
 from pyetcd.server.commands import DECLARED
 from pyetcd.server.memory import budget
-from pyetcd.sim import Load
 from pyetcd.system.throttled_log import INTERVAL_SECONDS
 from pyetcd.v2 import commands as v2
 from pyetcd.v2.state import V2State
@@ -32,6 +31,7 @@ from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType,
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 from pyetcd.v3.services import maintenance
 from pyetcd.v3.services.quota import CHECK_SECONDS
+from scripts.sim import Load
 from tests.pyetcd.server.applied import captured
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v2.api import direct

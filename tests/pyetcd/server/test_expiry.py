@@ -5,8 +5,8 @@ import itertools
 import pytest
 
 from pyetcd.server.expiry import CHECK_SECONDS, FIRST_LIMIT, IDLE_SECONDS, SYNC_LIMIT
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.v2.commands import Set, Ttl
+from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 
 SOON = 0.1

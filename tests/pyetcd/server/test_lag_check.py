@@ -11,7 +11,6 @@ from pyetcd.monitoring.report import Reporter
 from pyetcd.monitoring.tolerance import tolerance_metrics
 from pyetcd.monitoring.verdict import Verdict, judge
 from pyetcd.server.serving import BEHIND, DISK_FULL, DISK_STALLED, HEALTH, NO_PROGRESS
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.errors import NO_LEADER, NOT_SENT, TIMED_OUT
 from pyetcd.v3.messages.election import LeaderRequest
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
@@ -19,6 +18,7 @@ from pyetcd.v3.services.leader_check import LeaderCheck
 from raft import Core
 from raft.consensus.leader import Leader
 from raft.sim import SECOND
+from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, enqueue, propose, put, queue
 from tests.pyetcd.v3.services.clients import Client
 

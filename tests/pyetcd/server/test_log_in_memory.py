@@ -4,10 +4,10 @@ import pytest
 
 from pyetcd.server import snapshots
 from pyetcd.server.memory.budget import UNLIMITED
-from pyetcd.sim import Load
-from pyetcd.sim.loop import ProcessLoop
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.messages.rpc import PutRequest
+from scripts.sim import Load
+from scripts.sim.loop import ProcessLoop
+from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
 
 KEPT_BYTES = 5000

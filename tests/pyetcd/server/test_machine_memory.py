@@ -8,10 +8,10 @@ import pytest
 from pyetcd.server import memory_guard
 from pyetcd.server.memory import initial_size
 from pyetcd.server.memory import plan as memory_plan
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.errors import NO_SPACE
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.services.quota import CHECK_SECONDS
+from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.server.container import Container
 from tests.pyetcd.v3.services.clients import Client

@@ -10,9 +10,9 @@ from pyetcd.server.cluster.membership import (
     PeerUrlExists,
 )
 from pyetcd.server.cluster.removal import LAST_RESULTS_SECONDS
-from pyetcd.sim import Load
-from pyetcd.sim.member import SimulatedMember
 from raft import PeerRejected
+from scripts.sim import Load
+from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 
 

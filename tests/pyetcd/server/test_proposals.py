@@ -8,12 +8,12 @@ from pyetcd.server.cluster.membership import NOT_UNDERSTOOD, LearnerNotReady
 from pyetcd.server.commands import COMMAND_VERSION, ReplaceMember, decode
 from pyetcd.server.requests import proposals
 from pyetcd.server.requests.proposals import SWEEP_SECONDS
-from pyetcd.sim import Load
-from pyetcd.sim.loop import ProcessLoop
 from pyetcd.v2.commands import Delete
 from pyetcd.v2.store import Event
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse
 from raft import CONFIG, NO_ROOM, NORMAL, ProposalDropped, Rejected
+from scripts.sim import Load
+from scripts.sim.loop import ProcessLoop
 from tests.pyetcd.server.cluster import SimulatedCluster, enqueue, propose, put, queue, read
 from tests.pyetcd.v3.services.clients import RecordedCall
 

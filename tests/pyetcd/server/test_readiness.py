@@ -3,9 +3,6 @@
 import pytest
 
 from pyetcd.server.startup.readiness import COMPLAINT_SECONDS, PATIENCE_SECONDS
-from pyetcd.sim import Load
-from pyetcd.sim.member import SimulatedMember
-from pyetcd.sim.network.wire import Answer, Call, json_request
 from pyetcd.v3.errors import UNAVAILABLE, UNKNOWN_SERVICE, USER_NAME_EMPTY
 from pyetcd.v3.messages.auth_service import (
     AuthEnableRequest,
@@ -21,6 +18,9 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
 )
 from raft import PeerRejected
+from scripts.sim import Load
+from scripts.sim.member import SimulatedMember
+from scripts.sim.network.wire import Answer, Call, json_request
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 

@@ -15,8 +15,8 @@ from pyetcd.server.startup.replacement import (
     hash_token,
     request_promotion,
 )
-from pyetcd.sim import Load
-from pyetcd.sim.member import SimulatedMember
+from scripts.sim import Load
+from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 
 NEW_ID = 0xABC

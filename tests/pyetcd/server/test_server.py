@@ -6,10 +6,10 @@ import pytest
 
 from pyetcd.server import snapshots
 from pyetcd.server.server import PUBLISH_SECONDS
-from pyetcd.sim import Load
 from pyetcd.v2.commands import Create
 from pyetcd.version import STORAGE_VERSION
 from raft.runtime.snapshots.snapshot_policy import RETRY_SECONDS
+from scripts.sim import Load
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 
 # Of `SimulatedCluster`.

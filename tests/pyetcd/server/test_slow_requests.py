@@ -6,9 +6,9 @@ import pytest
 
 from pyetcd.server.requests.slow_requests import MAX_PER_SECOND, Cause, SlowRequest
 from pyetcd.server.requests.waiters import Waiter
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from raft.sim import SECOND
+from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v3.services.clients import Client
 

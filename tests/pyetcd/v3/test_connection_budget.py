@@ -7,9 +7,9 @@ import pytest
 
 from pyetcd.framing import frames as f
 from pyetcd.http.budget import DEFAULT_BUDGET_BYTES
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.messages.message import prefixed
 from pyetcd.v3.messages.rpc import PutRequest, WatchCreateRequest, WatchRequest
+from scripts.sim.member import SimulatedMember
 from tests.http import Wire, never, request
 from tests.http2 import field
 from tests.pyetcd.server.cluster import SimulatedCluster

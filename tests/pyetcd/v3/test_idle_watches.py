@@ -3,7 +3,6 @@
 import pytest
 
 from pyetcd.server.memory.budget import CHECK_SECONDS
-from pyetcd.sim.options import Load
 from pyetcd.v3.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -11,6 +10,7 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
     WatchRequest,
 )
+from scripts.sim.options import Load
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
 from tests.pyetcd.v3.compacting import start
 from tests.pyetcd.v3.services.clients import Client

@@ -4,8 +4,6 @@ from collections.abc import Callable
 
 import pytest
 
-from pyetcd.sim.network.link import Capacity, Link
-from pyetcd.sim.v3.member_channel import Dialect, MemberChannel, Profile
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.maintenance import HashKVRequest, SnapshotRequest
 from pyetcd.v3.messages.rpc import (
@@ -19,6 +17,8 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.store import Store
 from raft.sim import SECOND
+from scripts.sim.network.link import Capacity, Link
+from scripts.sim.v3.member_channel import Dialect, MemberChannel, Profile
 from tests.pyetcd.server.cluster import SimulatedCluster
 
 ALL = (b"k", b"l")

@@ -5,8 +5,6 @@ import tracemalloc
 import pytest
 
 from pyetcd.http.budget import STALLED_SECONDS
-from pyetcd.sim.network.link import Capacity
-from pyetcd.sim.v3.member_channel import Dialect, MemberChannel, Profile
 from pyetcd.v3.messages.maintenance import SnapshotRequest
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
@@ -21,6 +19,8 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.transport.call import READS_TOO_SLOWLY
 from raft.sim import SECOND
+from scripts.sim.network.link import Capacity
+from scripts.sim.v3.member_channel import Dialect, MemberChannel, Profile
 from tests.pyetcd.server.cluster import SimulatedCluster
 
 ALL = (b"k", b"l")

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from pyetcd.client.v3.deadline import NoResponse
-from pyetcd.sim.coordination.machine import Route
 from raft.sim import SECOND
+from scripts.sim.coordination.machine import Route
 from tests.locks.sites import (
     NAME,
     ExistingLeaseProgram,

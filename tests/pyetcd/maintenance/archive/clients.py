@@ -12,12 +12,12 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from pyetcd.errors import EventIndexCleared
-from pyetcd.sim.machine import Machine
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.state import V2State
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from scripts.sim.machine import Machine
 from tests.pyetcd.maintenance.archive.machines import BackedUpSite, clock_of, content_of
 
 REVISION, INDEX = "revision", "v2 index"

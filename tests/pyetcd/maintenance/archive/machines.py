@@ -13,11 +13,11 @@ from unittest.mock import patch
 from pyetcd.ctl.main import run
 from pyetcd.maintenance.archive.worker import ThreadWorker
 from pyetcd.server.commands import Command
-from pyetcd.sim.machine import Machine
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import RangeRequest
 from raft import DiskStorage, StorageConfig
 from raft.testing.network import MemoryNetwork
+from scripts.sim.machine import Machine
 
 HOUR = 3600
 YEAR = 365 * 24 * HOUR

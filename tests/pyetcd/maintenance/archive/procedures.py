@@ -4,7 +4,7 @@ import re
 import shlex
 from pathlib import Path
 
-from pyetcd.sim.machine import Machine
+from scripts.sim.machine import Machine
 from tests.pyetcd.maintenance.archive.machines import BackedUpSite, Outcome
 
 

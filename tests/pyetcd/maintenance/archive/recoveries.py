@@ -18,7 +18,7 @@ from random import Random
 from typing import NamedTuple
 
 from pyetcd.maintenance.reading import read
-from pyetcd.sim.machine import Machine
+from scripts.sim.machine import Machine
 from tests.pyetcd.maintenance.archive.clients import Branch, Clients, keys_of, keys_on
 from tests.pyetcd.maintenance.archive.locations import (
     Location,

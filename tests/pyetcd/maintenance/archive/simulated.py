@@ -15,13 +15,13 @@ from pyetcd.maintenance.archive.choice.best_copy import read_archive
 from pyetcd.maintenance.archive.replay import Restored
 from pyetcd.maintenance.archive.schedule import ScheduledBackups
 from pyetcd.maintenance.errors import BackupError
-from pyetcd.sim import Load
-from pyetcd.sim.loop import ProcessLoop, running
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest
 from raft import StorageConfig
+from scripts.sim import Load
+from scripts.sim.loop import ProcessLoop, running
+from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
 
 

@@ -10,8 +10,8 @@ from pyetcd.maintenance.archive.choice.best_copy import read_archive
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.replay import Restored
 from pyetcd.server.apply import Applier
-from pyetcd.sim.machine import Machine
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse
+from scripts.sim.machine import Machine
 from tests.pyetcd.maintenance.archive.machines import (
     IN_2026,
     BackedUpSite,

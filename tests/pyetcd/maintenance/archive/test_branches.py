@@ -16,8 +16,8 @@ from pyetcd.maintenance.backup import skip_past
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.maintenance.reading import read
 from pyetcd.server.branches.ancestry import Ancestry
-from pyetcd.sim.machine import Machine
 from pyetcd.v3.messages.rpc import PutRequest
+from scripts.sim.machine import Machine
 from tests.pyetcd.maintenance.archive.branching import (
     files_of,
     restore,

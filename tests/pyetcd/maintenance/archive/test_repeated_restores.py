@@ -12,8 +12,8 @@ from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.maintenance.newest import find_newest
-from pyetcd.sim.machine import Machine
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
+from scripts.sim.machine import Machine
 from tests.pyetcd.maintenance.archive.machines import (
     BackedUpSite,
     content_of,

@@ -9,7 +9,6 @@ from pyetcd.config import parse
 from pyetcd.http.budget import WINDOW_BYTES, ConnectionBudget
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.server.memory.budget import UNLIMITED
-from pyetcd.sim.member import SimulatedMember, SlowPasswords
 from pyetcd.v3.errors import UNAVAILABLE, V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.parts import messages_in, release_pins
@@ -18,6 +17,7 @@ from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services import methods
 from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.transport.call import Receiver
+from scripts.sim.member import SimulatedMember, SlowPasswords
 from tests.pyetcd.http.recorded import Client as Connection
 from tests.pyetcd.server.cluster import SimulatedCluster
 

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from pyetcd.config import JwtConfig
-from pyetcd.sim.records.v2_rights import hash_of
 from pyetcd.v3.errors import (
     AUTH_FAILED,
     AUTH_NOT_ENABLED,
@@ -60,6 +59,7 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
     WatchRequest,
 )
+from scripts.sim.records.v2_rights import hash_of
 from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, cut_off

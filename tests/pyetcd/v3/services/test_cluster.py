@@ -13,7 +13,6 @@ from pyetcd.server.cluster.membership import (
     TooManyRemoved,
     UnhealthyCluster,
 )
-from pyetcd.sim import Load
 from pyetcd.v3.errors import (
     BAD_TRANSFEREE,
     FAILED_PRECONDITION,
@@ -40,6 +39,7 @@ from pyetcd.v3.messages.maintenance import (
     StatusRequest,
 )
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from scripts.sim import Load
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 from tests.pyetcd.v3.services.json_calls import ask as browse

@@ -16,7 +16,7 @@ from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.processes import OTHER_SERVER
 
-pytest_plugins = ["pyetcd.pytest_plugin", "pytester", "tests.prerequisites"]
+pytest_plugins = ["pyetcd.pytest_plugin", "pytester", "tests.support.prerequisites"]
 pytest.register_assert_rewrite("scripts.harness.greedy_clients")
 
 # By default, a property test fails if one example takes 200 ms, which happens on a busy machine.

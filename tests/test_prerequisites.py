@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests import prerequisites
+from tests.support import prerequisites
 
 SKIPS = {
     "mark": "@pytest.mark.skipif(True, reason={reason!r})\ndef test(): pass",

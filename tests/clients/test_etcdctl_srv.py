@@ -14,7 +14,7 @@ import pytest
 
 from pyetcd.testing.certificates import Authority
 from scripts.harness.processes import Cluster
-from tests.dns_server import DnsServer
+from tests.support.dns_server import DnsServer
 
 ETCDCTL = shutil.which("etcdctl") or ""
 # A different one for each run of the tests.

@@ -22,7 +22,7 @@ from scripts.harness.processes import (
     request,
     wait_for,
 )
-from tests.dns_server import DnsServer
+from tests.support.dns_server import DnsServer
 
 pytestmark = [
     pytest.mark.slow,

@@ -16,7 +16,7 @@ from scripts.harness.page import Reader, blocks
 from scripts.harness.processes import free_port, wait_for
 from tests.docs.administrator import HEALTHY
 from tests.docs.manual import CLUSTER, ROOT, unnoticed
-from tests.other_servers import listening
+from tests.support.other_servers import listening
 
 pytestmark = pytest.mark.timeout(240)
 

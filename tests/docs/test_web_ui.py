@@ -11,7 +11,7 @@ from pyetcd.testing.certificates import Authority
 from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.processes import free_port
-from tests.other_servers import needs_nginx, nginx_server, running_nginx
+from tests.support.other_servers import needs_nginx, nginx_server, running_nginx
 
 
 @pytest.mark.slow

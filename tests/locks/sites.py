@@ -23,7 +23,7 @@ from scripts.sim.coordination.calls import GrpcCall
 from scripts.sim.coordination.machine import ClientMachine, Route
 from scripts.sim.coordination.sockets import create_client, simulated_system
 from tests.pyetcd.server.cluster import SimulatedCluster
-from tests.virtual_time import no_loose_errors
+from tests.support.virtual_time import no_loose_errors
 
 NAME = "job"
 # So long that a lock is never freed by expiring, and no periodic check wakes a waiter

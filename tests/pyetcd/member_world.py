@@ -11,7 +11,7 @@ from pyetcd.config import Config, parse
 from pyetcd.member import RunningMember
 from pyetcd.server.commands import Command, encode
 from scripts.harness.processes import free_port
-from tests.virtual_time import no_loose_errors
+from tests.support.virtual_time import no_loose_errors
 
 P = ParamSpec("P")
 PATIENCE_SECONDS = 20

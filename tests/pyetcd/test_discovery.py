@@ -27,8 +27,8 @@ from pyetcd.discovery.service import DiscoveryService
 from pyetcd.http import Listener, bind
 from pyetcd.proxy.forwarding import Relay, TimeLimits
 from scripts.harness.processes import free_port
-from tests.http import read_responses, request
-from tests.upstream import Upstream
+from tests.support.http import read_responses, request
+from tests.support.upstream import Upstream
 
 FORM = "Content-Type: application/x-www-form-urlencoded"
 VALUE = "a=http://a:1,a=http://a:2"

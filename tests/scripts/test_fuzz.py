@@ -1,8 +1,8 @@
-"""The parsers accept or refuse the examples from which `tests/fuzz.py` starts."""
+"""The parsers accept or refuse the examples from which `tests/support/fuzz.py` starts."""
 
 import pytest
 
-from tests.parsers import TARGETS
+from tests.support.parsers import TARGETS
 
 
 @pytest.mark.parametrize("name", TARGETS)

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from pyetcd.ctl.shell import quote
-from tests.awkward_names import TEXT_NAMES
+from tests.support.awkward_names import TEXT_NAMES
 
 pytestmark = pytest.mark.slow
 

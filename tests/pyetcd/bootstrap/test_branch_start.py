@@ -40,7 +40,7 @@ from tests.pyetcd.maintenance.archive.machines import (
     stop,
     without_threads,
 )
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 WRONG_CLOCK = "is ahead of the clock"
 BEHIND = "is behind its own backups"

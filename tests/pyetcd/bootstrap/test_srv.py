@@ -11,8 +11,8 @@ from pyetcd.bootstrap import BootstrapError, Start, find_peer_urls, plan
 from pyetcd.bootstrap.srv import LookupFailed, Record, lookup_srv, srv_cluster
 from pyetcd.config import parse
 from pyetcd.parsers.urls import UrlsMap
-from tests.dns_server import DnsServer
 from tests.pyetcd.bootstrap.network import FakeNetwork
+from tests.support.dns_server import DnsServer
 
 pytestmark = pytest.mark.asyncio
 

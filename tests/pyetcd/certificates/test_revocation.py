@@ -18,7 +18,7 @@ from pyetcd.client.v2 import tls_context
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.testing.certificates import Authority
 from tests.pyetcd.certificates.helpers import crl, handshake, install, read_certificate, server_of
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 
 class Port:

@@ -24,7 +24,7 @@ from pyetcd.client.v2 import tls_context
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.testing.certificates import Authority
 from tests.pyetcd.certificates.helpers import handshake, server_of
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import pytest
 
 from pyetcd.client import Refused, Unavailable
 from pyetcd.client.cleanup import Cleanups
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 
 @pytest.mark.parametrize("error", [Unavailable(()), Refused(429)])

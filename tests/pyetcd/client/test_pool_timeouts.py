@@ -13,7 +13,7 @@ from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import CONTINUE_SECONDS, Address, NoAnswer, NoSignOfLife
 from tests.pyetcd.client.scripted import Scripted
 from tests.pyetcd.client.v2.fake_cluster import now
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 URL = "http://127.0.0.1:1"
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n"

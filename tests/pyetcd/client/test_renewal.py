@@ -9,7 +9,7 @@ import pytest
 from pyetcd.client import Unavailable
 from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.renewal import Renewal, Renewals
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 TTL = 20
 

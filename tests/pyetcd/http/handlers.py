@@ -2,7 +2,7 @@
 
 from pyetcd.http.request import Request
 from pyetcd.http.response import StreamedResponse
-from tests.http import Wire
+from tests.support.http import Wire
 
 
 class Later:

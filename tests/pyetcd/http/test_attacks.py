@@ -10,8 +10,8 @@ from pyetcd.http import Limits
 from pyetcd.http.budget import REQUEST_BYTES
 from pyetcd.http.http2 import Http2Connection
 from pyetcd.http.outbox import UNREAD_SECONDS
-from tests.http2 import REQUEST, WAIT_SECONDS, RawClient, ServerThread, field, head
 from tests.pyetcd.http.echo import Application
+from tests.support.http2 import REQUEST, WAIT_SECONDS, RawClient, ServerThread, field, head
 
 LATER = REQUEST + field(b"later", b"")
 ONE = f.number(1)

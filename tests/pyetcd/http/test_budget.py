@@ -5,9 +5,9 @@ import pytest
 from pyetcd.http import Limits, Request
 from pyetcd.http.budget import CONNECTION_BYTES, STALLED_SECONDS, ConnectionBudget
 from pyetcd.http.reservation import Reservation
-from tests.http import Wire, request
 from tests.pyetcd.http.handlers import Later, Streaming
 from tests.pyetcd.http.recorded import Client, Recorded
+from tests.support.http import Wire, request
 
 MB = 1_000_000
 

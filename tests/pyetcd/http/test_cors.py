@@ -3,7 +3,7 @@
 import pytest
 
 from pyetcd.http import Route, Router, chunk, cors
-from tests.http import Wire, answer_with, request
+from tests.support.http import Wire, answer_with, request
 
 A, B = "http://a.example:8080", "http://b.example:8080"
 ALLOWED = {

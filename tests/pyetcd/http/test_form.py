@@ -19,7 +19,7 @@ from pyetcd.http.form import (
     unquote,
 )
 from pyetcd.http.request import Request
-from tests.http import Wire, request
+from tests.support.http import Wire, request
 
 FORM = "Content-Type: application/x-www-form-urlencoded"
 

@@ -16,9 +16,9 @@ from pyetcd.framing import frames as f
 from pyetcd.http import Limits
 from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES
 from pyetcd.http.flushes import FLUSHED_PER_ITERATION
-from tests.http2 import REQUEST, Frame, OneConnection, field, head
 from tests.pyetcd.http import recorded
 from tests.pyetcd.http.echo import TRAILERS, Application
+from tests.support.http2 import REQUEST, Frame, OneConnection, field, head
 
 FIELDS = [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "x")]
 

@@ -15,7 +15,7 @@ from pyetcd.http.json_body import (
     to_text,
     to_texts,
 )
-from tests.http import Wire, request
+from tests.support.http import Wire, request
 
 
 @pytest.mark.slow

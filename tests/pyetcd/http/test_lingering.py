@@ -18,8 +18,8 @@ from pyetcd.certificates.tls import Certificates
 from pyetcd.framing import frames as f
 from pyetcd.http import Limits, Listener, bind
 from pyetcd.testing.certificates import Authority
-from tests.http import request
-from tests.http2 import WAIT_SECONDS, head, read_frame
+from tests.support.http import request
+from tests.support.http2 import WAIT_SECONDS, head, read_frame
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs the send queue of Linux")
 

@@ -18,7 +18,7 @@ from pyetcd.certificates.tls import Certificates
 from pyetcd.http import Handler, Limits, Listener, ListenError, Request, StreamedResponse, bind
 from pyetcd.http.outbox import MAX_BACKLOG_BYTES
 from pyetcd.testing.certificates import Authority
-from tests.http import Response, answer_with, read_responses, request
+from tests.support.http import Response, answer_with, read_responses, request
 
 
 @asynccontextmanager

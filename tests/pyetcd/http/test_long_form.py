@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from pyetcd.http import Fields, Request, long_form, read_form
 from pyetcd.http.form import FORM_TYPE, FormError
-from tests.cpu_time import assert_below
-from tests.http import Wire
+from tests.support.cpu_time import assert_below
+from tests.support.http import Wire
 
 PARTS = (b"%41", b"%zz", b"%", b"+", b"=", b"&", b";", b"\r\n", b"abc", b"\xff")
 

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.http.pipeline import Limits
 from pyetcd.http.protocol import REQUESTS_PER_ITERATION
-from tests.http import Wire, answer_with, request
 from tests.pyetcd.http.handlers import Later, Streaming, bodies
+from tests.support.http import Wire, answer_with, request
 
 
 @pytest.mark.slow

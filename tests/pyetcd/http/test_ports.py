@@ -14,7 +14,7 @@ from pyetcd.certificates.tls import Certificates
 from pyetcd.http import Listener, ListenError
 from pyetcd.http.ports import Port, bind_urls, serve
 from pyetcd.testing.certificates import Authority
-from tests.http import answer_with, request
+from tests.support.http import answer_with, request
 
 CLOSING = request(headers=["Connection: close"])
 

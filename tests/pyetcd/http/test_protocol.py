@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from pyetcd.http.pipeline import Limits
 from pyetcd.http.request import Request
 from pyetcd.http.request_head import LINE_BYTES, MAX_HEADERS, Headers
-from tests.cpu_time import least_seconds
-from tests.http import Wire, answer_with, never, request
+from tests.support.cpu_time import least_seconds
+from tests.support.http import Wire, answer_with, never, request
 
 HOST = b"Host: x\r\n"
 

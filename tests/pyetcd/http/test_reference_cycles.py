@@ -11,9 +11,9 @@ from pyetcd.framing.frames import PREFACE
 from pyetcd.http import Request
 from pyetcd.http.http2 import Http2Connection
 from pyetcd.http.protocol import Connection
-from tests.http import Wire, request
-from tests.http2 import OneConnection, head
 from tests.pyetcd.http.echo import Application
+from tests.support.http import Wire, request
+from tests.support.http2 import OneConnection, head
 
 pytestmark = pytest.mark.usefixtures("collector_off")
 

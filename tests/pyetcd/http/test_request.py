@@ -3,7 +3,7 @@
 import pytest
 
 from pyetcd.http.request import Request
-from tests.http import Response, Wire, answer_with, request
+from tests.support.http import Response, Wire, answer_with, request
 
 
 def answer(status: int, *headers: str, method: str = "GET", version: str = "1.1") -> Response:

@@ -4,7 +4,7 @@ import pytest
 
 from pyetcd.http.request import Request
 from pyetcd.http.router import Route, Router, clean_path
-from tests.http import Response, Wire, answer_with, never, request
+from tests.support.http import Response, Wire, answer_with, never, request
 
 
 def named(name: bytes) -> "Route":

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from pyetcd.http import Listener, Request, bind
-from tests.http import request
+from tests.support.http import request
 
 RESPONSE_BYTES = 6 << 20
 

@@ -6,8 +6,8 @@ from pyetcd.http.budget import WINDOW_BYTES
 from pyetcd.http.outbox import MAX_BACKLOG_BYTES
 from pyetcd.http.request import Request
 from pyetcd.http.response import LAST_CHUNK, chunk
-from tests.http import Wire, request
 from tests.pyetcd.http.handlers import Later, Streaming, bodies
+from tests.support.http import Wire, request
 
 
 def test_stream_sends_head_at_once() -> None:

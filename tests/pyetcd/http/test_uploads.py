@@ -12,11 +12,11 @@ from pyetcd.scheduler import Scheduler
 from pyetcd.v3.messages.message import prefixed
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse
 from pyetcd.v3.transport.grpc import GrpcServer
-from tests.http import Wire, request
-from tests.http2 import REQUEST, OneConnection, field, head
 from tests.pyetcd.http.handlers import Later
 from tests.pyetcd.http.recorded import Client
 from tests.pyetcd.v3.fake_services import Timers
+from tests.support.http import Wire, request
+from tests.support.http2 import REQUEST, OneConnection, field, head
 
 BUDGET = 12 << 20
 BODY = bytes(500_000)

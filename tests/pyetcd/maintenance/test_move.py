@@ -24,7 +24,7 @@ from tests.pyetcd.maintenance.archive.machines import (
     stop,
     without_threads,
 )
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.slow
 

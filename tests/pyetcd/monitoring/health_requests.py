@@ -3,8 +3,8 @@
 from pyetcd.http import Router
 from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.pages import Ports, routes
-from tests.http import Wire, request
 from tests.pyetcd.fake_server import FakeServer
+from tests.support.http import Wire, request
 
 
 def begin(server: FakeServer, path: str, *alarms: str) -> Wire:

@@ -9,9 +9,9 @@ from pyetcd.monitoring.cluster_health import ClusterHealth, observe_peer
 from pyetcd.monitoring.report import Report
 from pyetcd.monitoring.shared_rounds import PAUSE_SECONDS
 from pyetcd.server.cluster.peer_pages import Answer, Unreachable
-from tests.http import Wire, request
 from tests.pyetcd.fake_server import FIRST, SECOND, THIRD, FakeServer
-from tests.virtual_time import virtual
+from tests.support.http import Wire, request
+from tests.support.virtual_time import virtual
 
 
 @virtual

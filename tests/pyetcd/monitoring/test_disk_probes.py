@@ -11,10 +11,10 @@ from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.monitoring.report import Report
 from pyetcd.server.cluster.peer_pages import Answer
 from pyetcd.server.serving import DISK_STALLED
-from tests.http import Wire, request
 from tests.pyetcd.fake_server import FIRST, SECOND, FakeServer
 from tests.pyetcd.monitoring.health_requests import begin
-from tests.virtual_time import virtual
+from tests.support.http import Wire, request
+from tests.support.virtual_time import virtual
 
 
 @pytest.mark.parametrize(

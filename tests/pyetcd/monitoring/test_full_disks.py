@@ -9,7 +9,7 @@ from pyetcd.monitoring.full_disks import FullDisks
 from pyetcd.monitoring.report import Report
 from pyetcd.server.cluster.peer_pages import Answer, Unreachable
 from tests.pyetcd.fake_server import FIRST, SECOND, THIRD, FakeServer
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 OWN, LEADER, OTHER = FIRST.id, SECOND.id, THIRD.id
 

@@ -17,10 +17,10 @@ from pyetcd.v2.stats import KeyRequests
 from pyetcd.v2.store import Store
 from raft import DiskDurations, Durations
 from raft.transport import PeerStats
-from tests.http import Wire, request
 from tests.pyetcd.fake_server import FakeTransport
 from tests.pyetcd.v2.api.direct import NOW
 from tests.pyetcd.v3.fake_services import Timers
+from tests.support.http import Wire, request
 
 
 @dataclass

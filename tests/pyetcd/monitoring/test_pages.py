@@ -14,8 +14,8 @@ from pyetcd.server.serving import DISK_FULL, NO_LEADER
 from raft import Status
 from raft.consensus.progress import ProgressState
 from raft.consensus.state import FollowerStatus
-from tests.http import Response, Wire, request
 from tests.pyetcd.fake_server import FIRST, SECOND, FakeServer
+from tests.support.http import Response, Wire, request
 
 TEXT = "text/plain; charset=utf-8"
 

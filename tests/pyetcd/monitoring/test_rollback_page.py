@@ -8,8 +8,8 @@ import pytest
 from pyetcd.monitoring.rollback import RollbackPage
 from pyetcd.server.used_feature import UsedFeature
 from pyetcd.version import PREVIOUS_COMMAND_VERSION, VERSION
-from tests.http import Wire, request
 from tests.pyetcd.fake_server import FakeServer
+from tests.support.http import Wire, request
 
 
 def page(server: FakeServer) -> dict:

@@ -19,8 +19,8 @@ from pyetcd.proxy import Proxy
 from pyetcd.proxy.commands import TcpGateway, start_grpc_proxy
 from pyetcd.testing.certificates import Authority
 from scripts.harness.processes import free_port
-from tests.http import request
-from tests.upstream import exchange
+from tests.support.http import request
+from tests.support.upstream import exchange
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 

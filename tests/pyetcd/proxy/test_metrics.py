@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.http import request
 from tests.pyetcd.proxy.proxies import CLOSE, OK, proxy_of, refused_url
-from tests.upstream import Upstream, answering, breaking_off, exchange
+from tests.support.http import request
+from tests.support.upstream import Upstream, answering, breaking_off, exchange
 
 pytestmark = pytest.mark.asyncio
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from pyetcd.proxy.forwarding import TimeLimits
-from tests.http import read_responses, request
 from tests.pyetcd.proxy.proxies import CLOSE, OK, forwarder_of, proxy_of, refused_url
-from tests.upstream import Upstream, answering, breaking_off, exchange, silent
+from tests.support.http import read_responses, request
+from tests.support.upstream import Upstream, answering, breaking_off, exchange, silent
 
 pytestmark = pytest.mark.asyncio
 

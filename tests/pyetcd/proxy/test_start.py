@@ -11,8 +11,8 @@ from pyetcd.config import Config, parse
 from pyetcd.http import ListenError
 from pyetcd.proxy import Proxy
 from scripts.harness.processes import free_port
-from tests.http import request
-from tests.upstream import Upstream, answering, exchange
+from tests.support.http import request
+from tests.support.upstream import Upstream, answering, exchange
 
 # Slow for reading the machine's certificates, with every start.
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]

@@ -11,10 +11,10 @@ from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.trimming import EventTrimming
 from pyetcd.v3.messages.rpc import PutRequest
 from raft import SnapshotMeta
-from tests.http import Wire, never, request
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v3.compacting import start
 from tests.pyetcd.v3.services.clients import set_quota
+from tests.support.http import Wire, never, request
 
 VALUE_BYTES = 100_000
 KEYS = 12

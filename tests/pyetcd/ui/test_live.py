@@ -14,8 +14,8 @@ from pyetcd.monitoring.activity import Activity
 from pyetcd.pages import Ports, routes
 from pyetcd.ui.live import MAX_PAGES, Live
 from raft import DiskDurations, Durations, Leadership
-from tests.http import Wire, request
 from tests.pyetcd.fake_server import FakeServer
+from tests.support.http import Wire, request
 
 
 @contextmanager

@@ -12,7 +12,7 @@ import pyetcd.ui
 from pyetcd.http import Router
 from pyetcd.pages import Ports, routes
 from pyetcd.ui import Files
-from tests.http import Wire, request
+from tests.support.http import Wire, request
 
 STATIC = Path(pyetcd.ui.__file__).parent / "static"
 

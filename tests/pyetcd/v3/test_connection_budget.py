@@ -10,9 +10,9 @@ from pyetcd.http.budget import DEFAULT_BUDGET_BYTES
 from pyetcd.v3.messages.message import prefixed
 from pyetcd.v3.messages.rpc import PutRequest, WatchCreateRequest, WatchRequest
 from scripts.sim.member import SimulatedMember
-from tests.http import Wire, never, request
-from tests.http2 import field
 from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.support.http import Wire, never, request
+from tests.support.http2 import field
 
 # Per connection, in docs/limits.md
 DOCUMENTED_STREAMS = 100_000

@@ -19,8 +19,8 @@ from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.testing import Server
 from pyetcd.v3.messages.message import prefixed
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
-from tests.cpu_time import assert_below
-from tests.http2 import field
+from tests.support.cpu_time import assert_below
+from tests.support.http2 import field
 
 pytestmark = pytest.mark.slow
 

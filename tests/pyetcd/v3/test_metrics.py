@@ -15,10 +15,10 @@ from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
 from pyetcd.v3.metrics import v3_metrics
 from pyetcd.v3.transport.counts import CallCounts
-from tests.http import Wire, request
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.fake_services import Timers
 from tests.pyetcd.v3.services.clients import Client
+from tests.support.http import Wire, request
 
 
 @pytest.mark.slow

@@ -21,8 +21,8 @@ from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
 from pyetcd.v3.messages.lock import LockRequest
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, PutRequest
 from scripts.harness.processes import wait_for
-from tests.http import request
 from tests.pyetcd.v3.transport.grpc_calls import call, callable_of
+from tests.support.http import request
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("collector_off")]
 

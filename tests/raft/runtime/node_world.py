@@ -24,7 +24,7 @@ from raft import (
     bootstrap,
 )
 from tests.raft.storage.crash_files import UnflushedFiles
-from tests.virtual_time import no_loose_errors
+from tests.support.virtual_time import no_loose_errors
 
 TICK_SECONDS = 0.001
 # Nothing in these tests takes longer.

@@ -10,7 +10,7 @@ import trustme
 from raft.transport import Tcp
 from raft.transport.open_tls import SPREAD_SECONDS, OpenTransports, TrackedTls
 from tests.raft.transport.conftest import Run
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 
 class Transport(asyncio.Transport):

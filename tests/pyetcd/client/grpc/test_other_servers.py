@@ -17,7 +17,9 @@ from pyetcd.testing import Server
 from pyetcd.testing.certificates import Authority
 from scripts.harness.processes import free_port
 from scripts.harness.real_etcd import ETCD, needs_etcd
-from tests.other_servers import (
+from tests.pyetcd.client.grpc.channels import channels_of
+from tests.raft.transport.members import until
+from tests.support.other_servers import (
     listening,
     needs_haproxy,
     needs_nginx,
@@ -25,8 +27,6 @@ from tests.other_servers import (
     running_haproxy,
     running_nginx,
 )
-from tests.pyetcd.client.grpc.channels import channels_of
-from tests.raft.transport.members import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio, needs_etcd]
 

@@ -11,7 +11,7 @@ from pyetcd.client.transport import NoAnswer
 from pyetcd.client.v2 import Attempt, Election, Lock, LockLost, Unavailable
 from pyetcd.errors import EventIndexCleared
 from tests.pyetcd.client.v2.fake_cluster import FakeCluster, State, cancel, now
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.usefixtures("loop_clock")
 

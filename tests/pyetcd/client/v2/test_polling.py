@@ -13,7 +13,7 @@ from pyetcd.client.errors import Closed
 from pyetcd.client.v2 import Client, Election, Unavailable, Watcher
 from pyetcd.client.v2.prefetcher import READ_AHEAD
 from tests.pyetcd.client.v2.fake_cluster import FakeCluster, State, now
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.usefixtures("loop_clock")
 

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from pyetcd.client import AsyncClient
 from pyetcd.framing import frames
-from tests.other_servers import running_haproxy
+from tests.support.other_servers import running_haproxy
 
 
 class Relay:

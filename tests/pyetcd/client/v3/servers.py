@@ -5,7 +5,7 @@ from typing import Final
 import pytest
 
 from scripts.harness.real_etcd import ETCD
-from tests.other_servers import needs_haproxy
+from tests.support.other_servers import needs_haproxy
 
 SERVERS: Final = ("pyetcd", "etcd")
 ROUTES: Final = ("direct", pytest.param("haproxy", marks=needs_haproxy))

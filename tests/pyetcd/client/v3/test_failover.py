@@ -12,8 +12,8 @@ from pyetcd.client import AsyncClient, Compare, Get, Txn, Unavailable
 from pyetcd.client.endpoints import Ranked
 from pyetcd.ctl.main import run
 from pyetcd.testing import Cluster, Server
-from tests.other_servers import running_haproxy
 from tests.pyetcd.client.v3.servers import ROUTES, SERVERS, command_of
+from tests.support.other_servers import running_haproxy
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 

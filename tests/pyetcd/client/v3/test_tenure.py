@@ -6,7 +6,7 @@ import pytest
 
 from pyetcd.client import LeaseLost
 from pyetcd.client.v3.tenure import Tenure
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])

@@ -8,7 +8,7 @@ from pyetcd.client.errors import Closed, Refused
 from pyetcd.client.v3.watch import Compacted, EventStream
 from pyetcd.client.v3.watch_connection import WatchConnection
 from tests.pyetcd.client.v3.scripted_gateway import CREATED, DENIED, ScriptedGateway, progress, put
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 
 @virtual

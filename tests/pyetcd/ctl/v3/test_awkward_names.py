@@ -20,7 +20,7 @@ from pyetcd.ctl.shell import in_quotes, quote
 from pyetcd.ctl.terminal import TerminalText
 from pyetcd.ctl.v2.other_api import v3_command
 from pyetcd.testing import Server
-from tests.awkward_names import NAMES, TEXT_NAMES
+from tests.support.awkward_names import NAMES, TEXT_NAMES
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("patient_completion")]
 

@@ -18,7 +18,7 @@ from tests.pyetcd.maintenance.archive.machines import (
     content_of,
     without_threads,
 )
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.slow
 

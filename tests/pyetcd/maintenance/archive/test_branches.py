@@ -32,7 +32,7 @@ from tests.pyetcd.maintenance.archive.machines import (
     ctl,
     without_threads,
 )
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.slow
 

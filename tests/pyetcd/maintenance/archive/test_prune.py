@@ -35,7 +35,7 @@ from tests.pyetcd.maintenance.archive.machines import (
 )
 from tests.pyetcd.maintenance.archive.sample_backups import backup, changed, recorded, skip_replays
 from tests.pyetcd.maintenance.archive.simulated import Storage
-from tests.virtual_time import virtual
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.slow
 

@@ -24,8 +24,8 @@ from pyetcd.v2.commands import CreateRole, CreateUser, EnableAuth
 from pyetcd.v2.store import Store
 from pyetcd.v3.machine.users import V3Auth
 from raft import NORMAL
-from tests.http import Response, Wire, request
 from tests.pyetcd.server.applied import NOW, World, waiter
+from tests.support.http import Response, Wire, request
 
 FORM = "Content-Type: application/x-www-form-urlencoded"
 EVERYTHING = (("/*",), ("/*",))

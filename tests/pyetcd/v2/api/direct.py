@@ -20,8 +20,8 @@ from pyetcd.v2.store import Store
 from pyetcd.v2.users import V2Auth
 from pyetcd.v3.machine.users import V3Auth
 from raft import NORMAL, Entry
-from tests.http import Response, Wire, request
 from tests.pyetcd.server.applied import Notes, waiter
+from tests.support.http import Response, Wire, request
 
 # 2016-01-26, in nanoseconds since the epoch.
 NOW = 1_453_748_462_000_000_000

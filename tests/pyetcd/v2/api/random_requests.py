@@ -2,8 +2,8 @@
 
 import random
 
-from tests.http import request
 from tests.pyetcd.v2.api.direct import FORM
+from tests.support.http import request
 
 
 def words(text: str) -> list[str]:

@@ -20,7 +20,7 @@ from pyetcd.v2.api.backup import MAX_BACKUPS, Backups
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from raft import Configuration, SnapshotMeta, read_snapshot
-from tests.http import Wire, request
+from tests.support.http import Wire, request
 
 
 @dataclass

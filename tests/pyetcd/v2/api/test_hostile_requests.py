@@ -4,10 +4,10 @@ import random
 
 import pytest
 
-from tests.http import Wire, request
 from tests.pyetcd.v2.api.auth_world import AuthWorld, authorization
 from tests.pyetcd.v2.api.direct import Client
 from tests.pyetcd.v2.api.random_requests import random_request, words
+from tests.support.http import Wire, request
 
 # Spellings of `/b/secret`, its directories, and other keys that alice may not read.
 PATHS = words(r"""

@@ -8,8 +8,8 @@ import pytest
 
 from pyetcd.http.budget import WINDOW_BYTES
 from pyetcd.scheduler import SLICE_SECONDS
-from tests.cpu_time import assert_below, seconds_of
 from tests.pyetcd.v2.api.direct import NOW, Client
+from tests.support.cpu_time import assert_below, seconds_of
 
 NODES = 3_000
 VALUE = b"x" * 1_000

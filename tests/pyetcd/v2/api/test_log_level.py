@@ -7,7 +7,7 @@ import pytest
 
 from pyetcd.system import logs
 from pyetcd.v2.api.log_level import set_log_level
-from tests.http import Response, Wire, request
+from tests.support.http import Response, Wire, request
 
 
 @pytest.fixture

@@ -15,8 +15,8 @@ from pyetcd.server.cluster.membership import (
     TooManyRemoved,
 )
 from pyetcd.v2.api.members import Members
-from tests.http import Wire, request
 from tests.pyetcd.fake_server import FIRST, SECOND, THIRD, FakeServer
+from tests.support.http import Wire, request
 
 JSON = "Content-Type: application/json"
 URLS = b'{"peerURLs":["http://127.0.0.1:7003"]}'

@@ -7,7 +7,7 @@ import pytest
 from pyetcd.errors import EtcdError
 from pyetcd.http import Request
 from pyetcd.v2.api.parameters import NONE, Parameters, read_parameters
-from tests.http import Wire, request
+from tests.support.http import Wire, request
 
 FORM = "Content-Type: application/x-www-form-urlencoded"
 

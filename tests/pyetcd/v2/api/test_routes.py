@@ -12,8 +12,8 @@ from pyetcd.monitoring.pages import Pages
 from pyetcd.v2.api import V2Api
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.users import V3Auth
-from tests.http import Response, Wire, request
 from tests.pyetcd.fake_server import FakeServer
+from tests.support.http import Response, Wire, request
 
 GET, KEYS, MEMBERS = "GET", "HEAD,GET,PUT,POST,DELETE", "GET,POST,DELETE,PUT"
 

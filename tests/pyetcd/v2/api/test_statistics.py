@@ -5,8 +5,8 @@ import json
 from pyetcd.http import Route, Router
 from pyetcd.v2.api.statistics import Statistics
 from raft.transport import PeerStats
-from tests.http import Response, Wire, request
 from tests.pyetcd.fake_server import SECOND, FakeServer
+from tests.support.http import Response, Wire, request
 
 
 def ask(page: str, server: FakeServer | None = None) -> Response:

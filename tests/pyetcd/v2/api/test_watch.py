@@ -10,8 +10,8 @@ import pytest
 from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.v2.api.watch import HEAD_SECONDS, WATCHERS_PER_STEP, Watches
 from pyetcd.v2.store import PathWatcher, Store
-from tests.http import Response, Wire
 from tests.pyetcd.v2.api.direct import NOW, Client
+from tests.support.http import Response, Wire
 
 
 def head(wire: Wire) -> Response:

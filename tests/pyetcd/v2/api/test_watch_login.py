@@ -4,8 +4,8 @@ import pytest
 
 from pyetcd.v2.api import watch_login
 from pyetcd.v2.commands import CreateUser, DeleteUser, DisableAuth, Set, UpdateUser
-from tests.http import Wire
 from tests.pyetcd.v2.api.auth_world import EVERYTHING, AuthWorld, hash_of
+from tests.support.http import Wire
 
 every_kind = pytest.mark.parametrize("query", ["wait=true", "wait=true&stream=true"])
 DELETION = DeleteUser("joe")

@@ -6,8 +6,8 @@ import pytest
 
 from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.store.tree import Tree
-from tests.cpu_time import assert_below
 from tests.pyetcd.v2.store.expirations import at
+from tests.support.cpu_time import assert_below
 
 
 def filled() -> Tree:

@@ -33,7 +33,7 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.messages.wire import MAX_DEPTH, MAX_PACKED, SHORT_LIMIT
 from pyetcd.v3.store.version import Version, without_value
 from scripts.v3_messages import read_definitions
-from tests.cpu_time import assert_below, least_seconds, seconds_of
+from tests.support.cpu_time import assert_below, least_seconds, seconds_of
 
 VALUES = {
     FieldDescriptor.TYPE_BYTES: st.binary(max_size=300),

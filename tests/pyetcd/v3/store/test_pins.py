@@ -18,7 +18,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.store import Store, keys, large_range, reading
 from pyetcd.v3.store.version import OVERHEAD_BYTES
-from tests.cpu_time import assert_below, least_seconds
+from tests.support.cpu_time import assert_below, least_seconds
 
 ALL = RangeRequest(b"k", b"l")
 EVERY_KEY = RangeRequest(b"\0", b"\0")

@@ -8,7 +8,7 @@ import pytest
 from pyetcd.scheduler import finish
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.v3.store import CorruptSnapshot, Store
-from tests.cpu_time import assert_below
+from tests.support.cpu_time import assert_below
 
 
 def store_with_history() -> Store:

@@ -20,7 +20,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import PAGE_VERSIONS
-from tests.cpu_time import assert_below, least_seconds
+from tests.support.cpu_time import assert_below, least_seconds
 
 
 def test_nested_comparisons_see_the_state_before_the_transaction() -> None:

@@ -26,9 +26,9 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.transport.call import Call
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.gateway import Gateway
-from tests.cpu_time import assert_below
-from tests.http import Response, Wire, request
 from tests.pyetcd.v3.fake_services import Timers
+from tests.support.cpu_time import assert_below
+from tests.support.http import Response, Wire, request
 
 WATCH_A = WatchRequest(create_request=WatchCreateRequest(b"a"))
 WATCH_B = WatchRequest(create_request=WatchCreateRequest(b"b"))

@@ -43,10 +43,10 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.grpc import GrpcServer
-from tests.http import never, read_responses
-from tests.http2 import Frame, OneConnection, ServerThread, field, head
 from tests.pyetcd.v3.fake_services import FakeServices, Timers, Watch
 from tests.pyetcd.v3.transport.grpc_calls import METHODS, call, callable_of
+from tests.support.http import never, read_responses
+from tests.support.http2 import Frame, OneConnection, ServerThread, field, head
 
 
 class Server(ServerThread):

@@ -1,10 +1,10 @@
 """Looks for input that crashes a parser. `atheris` changes the input to reach new code.
 
     pip install atheris
-    nice python -m tests.fuzz http1 180       # for 180 seconds
+    nice python -m tests.support.fuzz http1 180       # for 180 seconds
 
 A crash ends the run with a stack trace and the name of a file with the input: add that to the
-examples in `tests/parsers.py`. The directory build/fuzz keeps the inputs that reached new code, and
+examples in `parsers.py`. The directory build/fuzz keeps the inputs that reached new code, and
 the next run starts with them.
 """
 
@@ -16,7 +16,7 @@ from typing import Final
 import atheris
 
 with atheris.instrument_imports(include=["raft", "pyetcd"]):
-    from tests.parsers import TARGETS
+    from tests.support.parsers import TARGETS
 
 CORPORA: Final = Path("build/fuzz")
 

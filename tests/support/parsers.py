@@ -1,4 +1,4 @@
-"""Gives input to the parsers, for `tests/fuzz.py`. An exception means that a parser is broken."""
+"""Gives input to the parsers, for `fuzz.py`. An exception means that a parser is broken."""
 
 import json
 from collections.abc import Callable
@@ -29,9 +29,9 @@ from raft.storage.recovery import recover
 from raft.storage.segment import Head, encode_head, encode_record
 from raft.storage.wal import Wal
 from raft.types import NO_ENTRY, NO_HARD_STATE, NORMAL, Entry, HardState
-from tests.http import Wire, request
-from tests.http2 import OneConnection, head
 from tests.raft.runtime.driver_world import World
+from tests.support.http import Wire, request
+from tests.support.http2 import OneConnection, head
 
 # Divides the input into chunks or records, for which the target computes the right checksums.
 SEPARATOR: Final = b"\xff/\xff"

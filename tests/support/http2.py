@@ -21,7 +21,7 @@ from pyetcd.http.flushes import Flushes
 from pyetcd.http.http2 import Http2Connection, OpenStream
 from pyetcd.http.pipeline import Handler, Shared
 from pyetcd.http.protocol import Connections
-from tests.http import FakeTransport, never
+from tests.support.http import FakeTransport, never
 
 T = TypeVar("T")
 

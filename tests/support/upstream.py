@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Self
 
 from raft.transport.addresses import close_ports
-from tests.http import read_responses
+from tests.support.http import read_responses
 
 
 @dataclass(slots=True)

@@ -62,7 +62,7 @@ def listening(port: int, *command: object, directory: Path) -> Iterator[None]:
 
 def nginx_server(page: str, replacements: Mapping[str, object]) -> str:
     """Return the nginx configuration on a page of the manual, adapted to this machine."""
-    text = (Path(__file__).parents[1] / "docs" / page).read_text()
+    text = (Path(__file__).parents[2] / "docs" / page).read_text()
     server = text.partition("```nginx")[2].partition("```")[0]
     for printed, actual in replacements.items():
         assert printed in server

@@ -31,7 +31,7 @@ testing and membership changes.
 
 **2. `Node`** is for programs with thousands of concurrent requests, such as pyetcd. It does not
 create a future per proposal. Instead, your `raft.interfaces.StateMachine` receives every committed
-entry and matches it to the waiting client, as `raft.runtime.state.replicated_state` does. To set
+entry and matches it to the waiting client, as `raft.server.state.replicated_state` does. To set
 it up:
 
 1. Open the disk with `DiskStorage.open`. For a new server, use `DiskStorage.create`, and
@@ -77,13 +77,16 @@ simulated faults, and `testing/` provides in-memory clusters for testing your ow
 
 # ruff: noqa: E402
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 from raft.assertions import keep_assertions
+from raft.moved import Hook as _Hook
 
 # This must come before the imports below, because it only affects modules imported later.
 keep_assertions(__name__)
+sys.meta_path.append(_Hook())
 
 from raft.consensus.config import CoreConfig
 from raft.consensus.core import Core
@@ -120,7 +123,7 @@ from raft.membership import (
 from raft.messages import Append, AppendResponse, Envelope, PreVoteResponse, VoteResponse
 from raft.runtime.node import Leadership, Node
 from raft.runtime.peer_events import PeerEvents
-from raft.runtime.snapshots.snapshot_policy import SnapshotPolicy
+from raft.runtime.snapshot_policy import SnapshotPolicy
 from raft.storage.disk import DirectoryInUse, DiskStorage, StorageConfig, bootstrap
 from raft.storage.format_1 import read_snapshot_1, read_storage_1
 from raft.storage.inspection import (
@@ -146,12 +149,12 @@ from raft.types import (
 )
 
 if TYPE_CHECKING:
-    from raft.runtime.application import Application, ApplicationWithContext, Context, Frozen
-    from raft.runtime.blocking import BlockingServer
-    from raft.runtime.membership.force_new_cluster import force_new_cluster, remove_others
-    from raft.runtime.server import Server
-    from raft.runtime.status import PeerStatus, ServerStatus
-    from raft.runtime.tls import TLS
+    from raft.server.application import Application, ApplicationWithContext, Context, Frozen
+    from raft.server.blocking import BlockingServer
+    from raft.server.membership.force_new_cluster import force_new_cluster, remove_others
+    from raft.server.server import Server
+    from raft.server.status import PeerStatus, ServerStatus
+    from raft.server.tls import TLS
 
 __all__ = [
     # The high-level API.
@@ -245,7 +248,7 @@ __all__ = [
 ]
 
 if not TYPE_CHECKING:  # Type checkers would accept any name if they saw `__getattr__`.
-    # Public names and their modules in `raft.runtime`. They are imported on first use, so that
+    # Public names and their modules in `raft.server`. They are imported on first use, so that
     # programs built on `Node` start faster. Type checkers and PyInstaller find them through the
     # imports under TYPE_CHECKING above.
     _LAZY = {
@@ -281,7 +284,7 @@ if not TYPE_CHECKING:  # Type checkers would accept any name if they saw `__geta
 
     def __getattr__(name):
         if name in _LAZY:
-            globals()[name] = getattr(import_module(f"raft.runtime.{_LAZY[name]}"), name)
+            globals()[name] = getattr(import_module(f"raft.server.{_LAZY[name]}"), name)
             return globals()[name]
         if name in _MOVED:
             raise ImportError(

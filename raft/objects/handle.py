@@ -23,8 +23,8 @@ from typing import (
 
 from raft.errors import InvalidRequest, OutcomeUnknown, ProposalDropped, RaftError
 from raft.objects.state import NEW_ACTIONS, Objects
-from raft.runtime.blocking import BlockingServer
-from raft.runtime.server import Server
+from raft.server.blocking import BlockingServer
+from raft.server.server import Server
 
 # How long a write is retried if no `timeout` is given.
 DEFAULT_SECONDS: Final = 10

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from raft.runtime.application import Context
+from raft.server.application import Context
 
 _KINDS: Final = ("counter", "dict", "queue", "lock", "answer")
 # How long a command's result is remembered, so that a retried command is not applied twice.

@@ -13,7 +13,7 @@ from types import ModuleType
 from typing import Final
 from zlib import crc32
 
-import raft.runtime.server  # noqa: F401 (has step sizes, but `raft` imports it only on first use)
+import raft.server.server  # noqa: F401 (has step sizes, but `raft` imports it only on first use)
 from raft.sim.options import Options
 from raft.types import StepSize
 

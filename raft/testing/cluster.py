@@ -6,9 +6,9 @@ from types import TracebackType
 from typing import Any, Final, Generic, Self, TypeVar
 
 from raft.errors import RaftError, Stopped
-from raft.runtime.blocking import BlockingServer
-from raft.runtime.divergence.consistency_check import StatesDiffer
-from raft.runtime.server import Server
+from raft.server.blocking import BlockingServer
+from raft.server.divergence.consistency_check import StatesDiffer
+from raft.server.server import Server
 from raft.testing.computer import Computer
 from raft.testing.mistakes import Disturbed, State, find_difference
 from raft.testing.network import MemoryNetwork

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from raft.runtime.disk_threads import Job, OnFailure
-from raft.runtime.environment import Environment
+from raft.server.environment import Environment
 from raft.sim.disk import PowerLoss, SimulatedDisk
 from raft.storage.filesystem import Files
 from raft.testing.network import Host, MemoryNetwork

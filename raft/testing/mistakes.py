@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final, TypeAlias
 
-from raft.runtime.application import Runner
+from raft.server.application import Runner
 from raft.types import Entry
 
 _HOUR: Final = 3_600

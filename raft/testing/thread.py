@@ -6,8 +6,8 @@ from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import Any, Final, TypeVar
 
-from raft.runtime.blocking import BlockingServer
-from raft.runtime.server import Server
+from raft.server.blocking import BlockingServer
+from raft.server.server import Server
 
 T = TypeVar("T")
 

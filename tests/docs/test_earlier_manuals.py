@@ -14,7 +14,7 @@ import trustme
 from scripts.harness.page import Reader, blocks
 from scripts.harness.releases import RELEASES
 from tests.docs.manual import ROOT
-from tests.raft.runtime.certificates import issue
+from tests.raft.server.certificates import issue
 from tests.releases.selection import case
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]

@@ -23,7 +23,7 @@ from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import Reader, blocks
 from scripts.harness.processes import OTHER_SERVER
 from tests.docs.manual import ROOT
-from tests.raft.runtime.certificates import issue
+from tests.raft.server.certificates import issue
 
 pytestmark = pytest.mark.timeout(240)
 

@@ -35,7 +35,7 @@ OTHERS = {
     "pyetcd.maintenance",
     "pyetcd.proxy",
     "pyetcd.testing",
-    "raft.runtime.server",
+    "raft.server.server",
     "raft.sim",
     "shutil",
     "yaml",

@@ -30,7 +30,7 @@ def test_raft_runs_on_a_python_without_the_optional_compression_modules() -> Non
 import sys
 sys.modules["_bz2"] = sys.modules["_lzma"] = sys.modules["bz2"] = sys.modules["lzma"] = None
 from raft import Server
-from raft.runtime.divergence.state_digest import StateDigester
+from raft.server.divergence.state_digest import StateDigester
 StateDigester().add([b"BZh9", b"\\xfd7zXZ"])
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)

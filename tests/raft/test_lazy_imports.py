@@ -13,7 +13,7 @@ import raft
 assert set(raft.__all__) <= set(dir(raft))
 with mock.patch("time.monotonic_ns", return_value=-1):
     from raft import *
-from raft.runtime.environment import Environment
+from raft.server.environment import Environment
 assert Environment().clock() > 0
 """
 

@@ -8,7 +8,7 @@ import pytest
 from raft.testing import Cluster, virtual_time
 from raft.testing.computer import Computer
 from raft.testing.network import Bottleneck, Host, MemoryNetwork
-from tests.raft.runtime.applications import Counter
+from tests.raft.server.applications import Counter
 
 
 class Recorder(asyncio.Protocol):

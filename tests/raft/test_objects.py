@@ -17,11 +17,11 @@ import pytest
 import raft
 from raft.objects import Counter, Dict, Lock, Objects, Queue
 from raft.objects.handle import detach
-from raft.runtime.membership.releases import Release
+from raft.server.membership.releases import Release
 from raft.testing import Cluster, virtual_time
 from scripts.harness.processes import free_port
-from tests.raft.runtime import applications
-from tests.raft.runtime.old_releases import restart_as
+from tests.raft.server import applications
+from tests.raft.server.old_releases import restart_as
 
 
 @virtual_time

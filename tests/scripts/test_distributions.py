@@ -98,7 +98,7 @@ def test_client_works_alone(tmp_path: Path) -> None:
 
 def test_raft_works_alone(tmp_path: Path, raft_wheel: Path) -> None:
     environment = Environment(tmp_path, raft_wheel)
-    assert import_errors(environment, "pyetcd-raft", "raft.runtime.server") == {}
+    assert import_errors(environment, "pyetcd-raft", "raft.server.server") == {}
     assert environment.run("python", "-c", RAFT_PROGRAM) == "5\n"
 
 

@@ -8,7 +8,7 @@ from pyetcd.server import snapshots
 from pyetcd.server.server import PUBLISH_SECONDS
 from pyetcd.v2.commands import Create
 from pyetcd.version import STORAGE_VERSION
-from raft.runtime.snapshots.snapshot_policy import RETRY_SECONDS
+from raft.runtime.snapshot_policy import RETRY_SECONDS
 from scripts.sim import Load
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from raft import ProposalDropped
-from raft.runtime.snapshots.server_snapshots import ServerSnapshots
-from raft.runtime.snapshots.snapshot_policy import RETRY_SECONDS
+from raft.runtime.snapshot_policy import RETRY_SECONDS
+from raft.server.snapshots.server_snapshots import ServerSnapshots
 from raft.testing import Cluster, virtual_time
-from tests.raft.runtime.applications import Counter
+from tests.raft.server.applications import Counter
 
 
 @virtual_time

@@ -10,7 +10,7 @@ import pytest
 from raft.consensus.elections import Elections
 from raft.consensus.follower import Follower
 from raft.consensus.state import State
-from raft.runtime.state import capture
+from raft.server.state import capture
 from raft.sim import (
     Options,
     Outcome,

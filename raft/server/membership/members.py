@@ -1,0 +1,313 @@
+"""Adds servers to a cluster and removes them, one at a time.
+
+A new server starts as a learner, which receives the log but does not count towards the quorum. It
+becomes a voter only once it has nearly caught up. A new server therefore cannot delay commits by
+being unreachable or slow to copy the state.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from typing import Final, TypeAlias
+
+from raft.consensus.state import LEARNER_BEHIND
+from raft.errors import (
+    InvalidRequest,
+    OutcomeUnknown,
+    PeerRejected,
+    ProposalDropped,
+    RaftError,
+    TimedOut,
+)
+from raft.interfaces import Recovered
+from raft.membership import (
+    ADD_LEARNER,
+    ADD_VOTER,
+    REMOVE,
+    Change,
+    ConfigChange,
+    ImpossibleChange,
+    apply_change,
+    decode_change,
+)
+from raft.moved import logger_name
+from raft.runtime.node import Node
+from raft.server.membership.directories import KnownDirectories
+from raft.server.membership.releases import Release
+from raft.server.requests.proposals import Proposals
+from raft.server.state.parts import KEY_BYTES
+from raft.server.state.replicated_state import (
+    ReplicatedState,
+    decode_urls,
+    encode_urls,
+    explain_removed,
+    explain_version,
+)
+from raft.transport import Transport
+from raft.transport.handshake import Hello
+from raft.transport.relay_removal import find_essential_link
+
+# Each handshake carries free text, which is either an invitation to join a cluster or an
+# introduction. An introduction contains the sender's directory ID and, if known, the cluster's
+# initial servers. It begins with `_RELEASE`, which is worded as a version because release 1.0
+# displays the first 32 characters as the peer's version when it rejects a connection.
+_RELEASE: Final = "later than 1.0, with raft.Server"
+_CURRENT: Final = f"release {Release.CURRENT.value}"
+_DIRECTORY: Final = "directory "
+_FOUNDERS: Final = "founders "
+_INVITATION: Final = "add_server"
+_RETRY_SECONDS: Final = 0.1
+_STEP_SECONDS: Final = 0.5
+
+OnProgress: TypeAlias = Callable[[int, int], object]
+
+log = logging.getLogger(logger_name(__name__))
+
+
+def introduce(recovered: Recovered) -> str:
+    """Return the introduction that this server sends in each handshake."""
+    # Pad the list, because the last two fields may be missing: earlier releases wrote no directory
+    # ID, and only a cluster that was restored from a backup has a checksum.
+    _, _, directory_id, backup, *_ = [*recovered.metadata.decode().split(), "", ""]
+    parts = [_RELEASE, _CURRENT, *([_DIRECTORY + directory_id] if directory_id else [])]
+    if backup:
+        parts.append(f"{_FOUNDERS}of backup {backup}")
+    elif recovered.entries and recovered.entries[0].index == 1:
+        founding = decode_change(recovered.entries[0].data)
+        founders = ", ".join(map(str, sorted(change.server_id for change in founding.changes)))
+        _, version = decode_urls(founding.context[KEY_BYTES:])
+        parts.append(_FOUNDERS + founders + (f" and version {version}" if version else ""))
+    return "; ".join(parts)
+
+
+def find_release(hello: Hello) -> Release | None:
+    """Return a connecting server's release, or None if its handshake is an invitation."""
+    if hello.text == _INVITATION:
+        return None
+    parts = hello.text.split("; ")
+    if _RELEASE in parts:
+        return Release.CURRENT if _CURRENT in parts else Release.VERSIONS
+    return Release.REPORTS if any(_split(hello.text)) else Release.FIRST
+
+
+def _split(introduction: str) -> tuple[str, str]:
+    """Return an introduction's directory ID and founders, with "" for a missing part."""
+    parts = introduction.split("; ")
+    directory_id = next((part for part in parts if part.startswith(_DIRECTORY)), "")
+    founders = next((part for part in parts if part.startswith(_FOUNDERS)), "")
+    return directory_id.removeprefix(_DIRECTORY), founders
+
+
+def find_objection(
+    hello: Hello,
+    introduction: str,
+    urls: Mapping[int, str],
+    directories: KnownDirectories,
+    *,
+    is_empty: bool,
+) -> str:
+    """Return why this server must reject a connection, or "" to accept it.
+
+    Without these checks, a server bootstrapped by mistake would carry on as a separate cluster.
+    """
+    theirs = hello.text
+    if theirs == _INVITATION and not is_empty and hello.sender not in urls:
+        return (
+            "it already has the state of another cluster, perhaps because it was started with "
+            "`founders`. Start it with a new, empty directory and without `founders`"
+        )
+    directory_id, their_founders = _split(theirs)
+    founders = _split(introduction)[1]
+    if their_founders and founders and their_founders != founders:
+        return (
+            f"server {hello.sender} was started with the {their_founders}, but this one with the"
+            f" {founders}. All servers of a new cluster need the same `founders`, `version` and"
+            " `backup`, and a server that joins later has no founders. Restart the misconfigured"
+            " server with a new, empty directory"
+        )
+    return directories.find_objection(hello.sender, directory_id) if hello.sender in urls else ""
+
+
+def answer_question(hello: Hello, last_index: int) -> str:
+    """Respond to an `add_server` invitation with this server's last log index."""
+    return str(last_index) if hello.text == _INVITATION else ""
+
+
+class Members:
+    """Changes the membership of a running server's cluster.
+
+    Call `Server.read_barrier` before each change, so that the configuration is up to date.
+    """
+
+    def __init__(
+        self,
+        node: Node,
+        state: ReplicatedState,
+        transport: Transport,
+        proposals: Proposals,
+        timeout_seconds: float,
+    ) -> None:
+        self._node = node
+        self._state = state
+        self._transport = transport
+        self._proposals = proposals
+        self._timeout_seconds = timeout_seconds
+
+    async def add(
+        self,
+        server_id: int,
+        url: str,
+        votes: bool,
+        timeout: float | None,
+        on_progress: OnProgress | None,
+    ) -> None:
+        """See `Server.add_server`."""
+        configuration = self._node.core.configuration
+        if server_id in self._state.removed:
+            raise InvalidRequest(explain_removed(server_id))
+        if server_id in configuration.voters:
+            if not votes:
+                raise InvalidRequest(
+                    f"server {server_id} is already a voter: remove it, and add a server with a"
+                    " new ID"
+                )
+            # A voter can only change its URL. If it is connected, check that the new URL works.
+            if self._transport.is_connected(server_id) and self._state.urls[server_id] != url:
+                await self._ask(server_id, url, timeout)
+            await self._change(Change(ADD_VOTER, server_id), {server_id: url}, timeout)
+            return
+        if server_id not in configuration.learners:
+            await self._ask(server_id, url, timeout)
+        if self._state.urls.get(server_id) != url:
+            await self._change(Change(ADD_LEARNER, server_id), {server_id: url}, timeout)
+        log.info("server %d at %s is catching up", server_id, url)
+        try:
+            async with asyncio.timeout(timeout):
+                await self._wait_for_state(server_id, url, votes, on_progress)
+        except TimeoutError:
+            raise TimedOut(
+                f"server {server_id} has not caught up after {timeout:g} s and is still copying"
+                " the state. Call add_server again to wait for it"
+            ) from None
+        log.info("server %d has caught up%s", server_id, " and is now a voter" if votes else "")
+
+    async def move(self, server_id: int, url: str) -> None:
+        """Record a server's newly announced URL, unless the server still responds at the old URL.
+
+        Servers that start or join later need the recorded URL to reach the relocated server.
+        """
+        try:
+            await self._transport.ask(server_id, self._state.urls[server_id], _INVITATION)
+            return
+        except (PeerRejected, OSError, KeyError):
+            pass
+        try:
+            await self._ask(server_id, url, None)
+            is_voter = server_id in self._node.core.configuration.voters
+            change = Change(ADD_VOTER if is_voter else ADD_LEARNER, server_id)
+            await self._change(change, {server_id: url}, None)
+        except RaftError as error:
+            log.info("cannot record the URL %s of server %d yet: %s", url, server_id, error)
+
+    async def remove(self, server_id: int, timeout: float | None) -> None:
+        """See `Server.remove_server`."""
+        if server_id in self._state.removed:
+            return  # An earlier call has already removed it.
+        configuration = self._node.core.configuration
+        change = Change(REMOVE, server_id)
+        if server_id not in configuration.servers:
+            known = ", ".join(map(str, configuration.servers))
+            raise InvalidRequest(f"server {server_id} is not in the cluster, which has {known}")
+        try:
+            left = apply_change(configuration, ConfigChange((change,))).voters
+        except ImpossibleChange as error:
+            raise InvalidRequest(
+                f"server {server_id} is the last voter, so it cannot be removed: {error}"
+            ) from error
+        own = self._node.core.server_id
+        silent = [
+            other for other in left if other != own and not self._transport.is_connected(other)
+        ]
+        if server_id in configuration.voters and 2 * len(silent) >= len(left):
+            raise InvalidRequest(
+                f"without server {server_id}, there would be no quorum, because"
+                f" {', '.join(map(str, silent))} is not responding: remove or start that one first"
+            )
+        if link := find_essential_link(self._transport, own, server_id, left):
+            raise InvalidRequest(
+                f"without server {server_id}, there would be no quorum, because it relays the"
+                f" messages between servers {min(link)} and {max(link)}: repair their link first"
+            )
+        await self._change(change, {}, timeout)
+
+    async def _ask(self, server_id: int, url: str, timeout: float | None) -> None:
+        """Wait until the server at `url` responds and accepts the invitation to join."""
+        loop = asyncio.get_running_loop()
+        seconds = self._timeout_seconds if timeout is None else timeout
+        deadline = loop.time() + seconds
+        while True:
+            try:
+                remaining = max(deadline - loop.time(), _STEP_SECONDS)
+                await self._transport.ask(server_id, url, _INVITATION, step_seconds=remaining)
+                return
+            except PeerRejected as error:
+                raise InvalidRequest(f"server {server_id} was not added: {error}") from error
+            except OSError as error:
+                if loop.time() + _RETRY_SECONDS > deadline:
+                    raise TimedOut(
+                        f"server {server_id} is not responding, so nothing was changed: {error}."
+                        " Start it first, and check the URL"
+                    ) from error
+            await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _wait_for_state(
+        self, server_id: int, url: str, votes: bool, on_progress: OnProgress | None
+    ) -> None:
+        """Wait until the server has caught up, and promote it if `votes` is true."""
+        loop = asyncio.get_running_loop()
+        core = self._node.core
+        heard_at, wanted_index = loop.time(), core.log.last_index
+        while server_id not in core.configuration.voters:
+            transport, needed = self._transport, self._state.version
+            version = transport.command_version(server_id) if transport.hears(server_id) else 0
+            if 0 < version < needed:
+                reason = explain_version(version, needed)
+                raise InvalidRequest(f"server {server_id} cannot join: {reason}")
+            try:
+                if version < needed or not votes:
+                    await asyncio.sleep(_RETRY_SECONDS)  # The server may not have connected yet.
+                else:
+                    await self._change(Change(ADD_VOTER, server_id), {}, _STEP_SECONDS)
+            except ProposalDropped as error:
+                if error.reason == LEARNER_BEHIND and self._transport.is_connected(server_id):
+                    heard_at = loop.time()
+            except OutcomeUnknown:
+                pass
+            if on_progress is not None or not votes:
+                last_index = await self._find_last_index(server_id, url)
+                if on_progress is not None:
+                    on_progress(min(last_index, core.log.last_index), core.log.last_index)
+                if not votes and last_index >= wanted_index:
+                    return
+                if not votes and self._transport.is_connected(server_id):
+                    heard_at = loop.time()
+            if loop.time() - heard_at > self._timeout_seconds:
+                raise ProposalDropped(
+                    f"server {server_id} at {url} stopped responding before it had caught up. It"
+                    " does not count towards the quorum. Start it and call add_server again, or"
+                    " remove it"
+                )
+
+    async def _find_last_index(self, server_id: int, url: str) -> int:
+        """Return the server's last log index, or 0 if it does not respond."""
+        try:
+            answer = await self._transport.ask(server_id, url, _INVITATION)
+        except (PeerRejected, OSError):
+            return 0
+        return int(answer) if answer.isdecimal() else 0
+
+    async def _change(self, change: Change, urls: Mapping[int, str], timeout: float | None) -> None:
+        context = encode_urls(urls)
+        await self._proposals.change(
+            lambda key: self._node.propose_config(ConfigChange((change,), key + context)), timeout
+        )

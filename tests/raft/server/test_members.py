@@ -1,0 +1,356 @@
+"""Adding and removing the servers of a cluster, in virtual time."""
+
+import asyncio
+import logging
+
+import pytest
+
+from raft import (
+    InvalidRequest,
+    MemberRemoved,
+    PeerRejected,
+    ProposalDropped,
+    Server,
+    TimedOut,
+    force_new_cluster,
+)
+from raft.runtime import driver
+from raft.testing import Cluster, virtual_time
+from tests.raft.server.applications import Counter
+
+# A snapshot after each megabyte.
+SNAPSHOTS = {"snapshot_bytes": 1_000_000}
+
+
+async def fill(cluster: Cluster[Counter]) -> None:
+    """Count to 40 with more bytes than a leader keeps after a snapshot."""
+    command = b"1" + b" " * 500_000
+    await asyncio.gather(*(cluster.servers[1].propose(command) for _ in range(40)))
+
+
+@pytest.mark.slow
+@virtual_time
+async def test_new_server_has_caught_up_before_it_becomes_a_voter() -> None:
+    async with Cluster(Counter, **SNAPSHOTS) as cluster:
+        await fill(cluster)
+        new = await cluster.start(4)
+        progress: list[tuple[int, int]] = []
+        await cluster.servers[2].add_server(
+            4, cluster.url(4), on_progress=lambda *report: progress.append(report)
+        )
+        assert progress == sorted(progress)
+        assert progress[-1][0] > 40
+        assert await new.propose(b"1") == 41
+        assert new.status().servers[4].votes
+        assert cluster.applications[4].total == 41
+
+
+@pytest.mark.slow
+@virtual_time
+async def test_call_before_the_state_arrives_waits_for_it() -> None:
+    async with Cluster(Counter, **SNAPSHOTS) as cluster:
+        await fill(cluster)
+        new = await cluster.start(4)
+        result = asyncio.ensure_future(new.propose(b"1"))
+        await asyncio.sleep(1)
+        await cluster.servers[1].add_server(4, cluster.url(4))
+        assert await result == 41
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+@virtual_time
+async def test_adding_a_mistyped_url_leaves_the_cluster_unchanged() -> None:
+    async with Cluster(Counter) as cluster:
+        leader = await cluster.leader()
+        await cluster.stop(
+            next(server_id for server_id in (1, 2, 3) if server_id != leader.server_id)
+        )
+        with pytest.raises(TimedOut, match=r"refused\. Start it first, and check the URL"):
+            await leader.add_server(4, "http://nowhere:7001")
+        with pytest.raises(InvalidRequest, match=r"this is server \d, not 4"):
+            await leader.add_server(4, cluster.url(next(iter(cluster.servers))))
+        running = next(server_id for server_id in cluster.servers if server_id != leader.server_id)
+        with pytest.raises(TimedOut, match="so nothing was changed"):
+            await leader.add_server(running, "http://nowhere:7001")
+        assert await leader.propose(b"1") == 1
+        assert leader.urls == {server_id: cluster.url(server_id) for server_id in (1, 2, 3)}
+        await cluster.start(4)
+        await leader.add_server(4, cluster.url(4))
+
+
+@pytest.mark.slow
+@virtual_time
+async def test_server_that_stops_while_joining_does_not_count_toward_quorum() -> None:
+    async with Cluster(Counter, servers=1, **SNAPSHOTS) as cluster:
+        await fill(cluster)
+        await cluster.start(2)
+        cluster.slow_down(0.1, 0.1)
+        joining = asyncio.ensure_future(cluster.servers[1].add_server(2, cluster.url(2)))
+        await asyncio.sleep(0.8)  # Now it is a learner, but has no state.
+        assert 2 in cluster.servers[1].urls
+        cluster.crash(2, lose_power=True)
+        assert await cluster.servers[1].propose(b"1") == 41
+        with pytest.raises(ProposalDropped, match="stopped responding before it had caught up"):
+            await joining
+        cluster.heal()
+        new = await cluster.start(2)
+        await cluster.servers[1].add_server(2, cluster.url(2))
+        assert await new.propose(b"1") == 42
+
+
+@virtual_time
+async def test_server_that_bootstrapped_its_own_cluster_cannot_be_added() -> None:
+    async with Cluster(Counter) as cluster:
+        await cluster.servers[1].propose(b"1")
+        computer = cluster._find_computer(4)
+        url = cluster.url(4)
+        environment = computer.start_process()
+        async with Server(
+            4, Counter(), computer.directory, url, founders={4: url}, environment=environment
+        ) as other:
+            assert await other.propose(b"100") == 100
+            with pytest.raises(
+                InvalidRequest, match="a new, empty directory and without `founders`"
+            ):
+                await cluster.servers[1].add_server(4, url)
+        assert await cluster.servers[1].propose(b"1") == 2
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+@virtual_time
+async def test_call_on_a_server_outside_the_cluster_says_that_it_must_be_added() -> None:
+    async with Cluster(Counter) as cluster:
+        await cluster.start(4)
+        with pytest.raises(ProposalDropped, match="not in `founders`, so another one must add it"):
+            await cluster.servers[4].propose(b"1")
+
+
+@virtual_time
+async def test_mismatched_initial_members_are_reported() -> None:
+    async with Cluster(Counter, servers=1) as cluster:
+        await cluster.servers[1].propose(b"1")
+        computer = cluster._find_computer(2)
+        founders = {1: cluster.url(1), 2: cluster.url(2)}
+        async with Server(
+            2,
+            Counter(),
+            computer.directory,
+            founders[2],
+            founders=founders,
+            environment=computer.start_process(),
+        ) as other:
+            with pytest.raises(ProposalDropped, match="All servers of a new cluster need the same"):
+                await other.propose(b"1")
+
+
+@virtual_time
+async def test_removed_server_stops_and_cannot_rejoin() -> None:
+    async with Cluster(Counter) as cluster:
+        server = cluster.servers[1]
+        await server.remove_server(3)
+        with pytest.raises(MemberRemoved):
+            await cluster.servers[3].wait_closed()
+        await server.remove_server(3)  # A retry is no error.
+        with pytest.raises(InvalidRequest, match="its ID cannot be used again"):
+            await server.add_server(3, cluster.url(3))
+        assert await server.propose(b"1") == 1
+
+
+@virtual_time
+async def test_removed_id_stays_unusable_after_a_restart_from_a_snapshot() -> None:
+    async with Cluster(Counter, 2) as cluster:
+        await cluster.servers[1].remove_server(2)
+        await cluster.servers[1].save_snapshot()
+        await cluster.stop(1)
+        server = await cluster.start(1)
+        with pytest.raises(InvalidRequest, match="its ID cannot be used again"):
+            await server.add_server(2, cluster.url(2))
+
+
+@virtual_time
+async def test_invalid_removals_are_rejected_immediately() -> None:
+    async with Cluster(Counter) as cluster:
+        leader = await cluster.leader()
+        followers = [server_id for server_id in (1, 2, 3) if server_id != leader.server_id]
+        with pytest.raises(InvalidRequest, match="9 is not in the cluster, which has 1, 2, 3"):
+            await leader.remove_server(9)
+        with pytest.raises(InvalidRequest, match="0 is not a valid server ID"):
+            await leader.remove_server(0)
+        await cluster.stop(followers[0])
+        await asyncio.sleep(1)
+        with pytest.raises(InvalidRequest, match="there would be no quorum"):
+            await leader.remove_server(followers[1])
+        await leader.remove_server(followers[0])
+        await leader.remove_server(followers[1])
+        with pytest.raises(InvalidRequest, match="is the last voter"):
+            await leader.remove_server(leader.server_id)
+        assert await leader.propose(b"1") == 1
+
+
+@virtual_time
+async def test_refusal_hint_is_cleared_once_the_server_is_reachable() -> None:
+    async with Cluster(Counter, 2) as cluster:
+        run = cluster.servers[1]._find_run()
+        for _ in range(2):
+            await cluster.stop(2)
+            await cluster.start(2, cluster_id=7)
+            await asyncio.sleep(2)
+            assert "cluster" in run.hint()
+            await cluster.stop(2)
+            await cluster.start(2, cluster_id=run._settings.cluster_id)
+            await asyncio.sleep(2)
+            assert run.hint() == ""
+
+
+@virtual_time
+async def test_server_can_remove_itself_even_if_others_apply_the_removal_first() -> None:
+    async with Cluster(Counter) as cluster:
+        leader = await cluster.leader()
+        server = next(other for other in cluster.servers.values() if other is not leader)
+        cluster.slow_down_disk(server.server_id, 1)
+        await server.remove_server(server.server_id)
+        with pytest.raises(MemberRemoved):
+            await server.wait_closed()
+        assert server.server_id not in leader.urls
+
+
+def lose_directory(cluster: Cluster[Counter], server_id: int) -> None:
+    cluster.crash(server_id)
+    del cluster._computers[server_id]
+    # Otherwise, the new directory would get the same random ID.
+    cluster._seed += 1
+
+
+@virtual_time
+async def test_initial_members_that_lost_their_data_do_not_bootstrap_a_second_cluster() -> None:
+    async with Cluster(Counter) as cluster:
+        assert await cluster.servers[3].propose(b"5") == 5
+        # Server 3 must remember the directories.
+        cluster.crash(3)
+        await cluster.start(3)
+        for server_id in (1, 2):
+            lose_directory(cluster, server_id)
+        for server_id in (1, 2):
+            await cluster.start(server_id)
+        for server_id in (1, 2):
+            with pytest.raises(PeerRejected, match=f"server {server_id} has lost its directory"):
+                await cluster.servers[server_id].wait_closed()
+        await cluster.stop(3)
+        computer = cluster._find_computer(3)
+        assert force_new_cluster(computer.directory, computer.disk) == [1, 2]
+        assert await (await cluster.start(3)).propose(b"1") == 6
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+@virtual_time
+async def test_second_bootstrapped_cluster_is_not_mixed_with_the_first() -> None:
+    async with Cluster(Counter) as cluster:
+        assert await cluster.servers[3].propose(b"5") == 5
+        cluster.partition([3])
+        for server_id in (1, 2):
+            lose_directory(cluster, server_id)
+        for server_id in (1, 2):
+            await cluster.start(server_id)
+        assert await cluster.servers[1].propose(b"100") == 100
+        cluster.heal()
+        await asyncio.sleep(10)
+        assert await cluster.servers[2].propose(b"100") == 200
+        assert cluster.applications[3].total == 5
+        with pytest.raises(TimedOut):
+            await cluster.servers[3].read_barrier()
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+@virtual_time
+async def test_snapshots_to_a_server_with_a_full_disk_back_off(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(driver, "CATCH_UP_BYTES", 1_000)
+    caplog.set_level(logging.INFO, "raft.transport")
+    async with Cluster(Counter, 1) as cluster:
+        first = cluster.servers[1]
+        for _ in range(20):
+            await first.propose(b"1" + b" " * 1_000)
+        await first.save_snapshot()
+        await first.propose(b"1")
+        await cluster.start(2)
+        cluster.fill_disk(2)
+        adding = asyncio.ensure_future(first.add_server(2, cluster.url(2)))
+        await asyncio.sleep(5)
+        assert 3 < caplog.text.count("sending the snapshot") < 12
+        cluster.fill_disk(2, full=False)
+        await asyncio.sleep(7)
+        assert cluster.applications[2].total == 21
+        adding.cancel()
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+@virtual_time
+async def test_servers_that_have_moved_are_found_again() -> None:
+    async with Cluster(Counter) as cluster:
+        await cluster.servers[1].propose(b"1")
+        await cluster.stop(3)
+        await cluster.start(3, url="http://server3:7002")
+        assert await cluster.servers[3].propose(b"1") == 2
+        # If all move, only the program knows where they are.
+        new = {number: f"http://server{number}:7003" for number in (1, 2, 3)}
+        for server_id in new:
+            await cluster.stop(server_id)
+        for server_id, url in new.items():
+            await cluster.start(server_id, url=url, founders=new)
+        assert await cluster.servers[1].propose(b"1") == 3
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+@virtual_time
+async def test_non_voter_has_the_state_but_does_not_count_toward_quorum() -> None:
+    async with Cluster(Counter) as cluster:
+        first = cluster.servers[1]
+        assert await first.propose(b"5") == 5
+        reader = await cluster.start(4)
+        await first.add_server(4, cluster.url(4), votes=False)
+        assert cluster.applications[4].total == 5
+        assert not reader.status().servers[4].votes
+        assert await reader.propose(b"1") == 6
+        await reader.read_barrier()
+        with pytest.raises(ProposalDropped, match="vote"):
+            await (await cluster.leader()).transfer_leadership(4)
+        with pytest.raises(InvalidRequest, match="server 2 is already a voter"):
+            await first.add_server(2, cluster.url(2), votes=False)
+        # It stays without a vote, and a majority needs two of the others.
+        cluster.crash(4)
+        assert await first.propose(b"1") == 7
+        reader = await cluster.start(4)
+        cluster.partition([1, 4], [2, 3])
+        with pytest.raises(TimedOut):
+            await reader.read_barrier()
+        cluster.heal()
+        await first.add_server(4, cluster.url(4))
+        assert first.status().servers[4].votes
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+@virtual_time
+async def test_url_of_a_moved_server_is_stored() -> None:
+    async with Cluster(Counter) as cluster:
+        await cluster.servers[1].propose(b"1")
+        # One after another, and without `founders`, so that only the log knows all of them.
+        for server_id in (1, 2, 3):
+            await cluster.stop(server_id)
+            await cluster.start(server_id, url=f"http://server{server_id}:7002", founders=None)
+            await asyncio.sleep(10)
+        assert cluster.servers[1].urls == {
+            number: f"http://server{number}:7002" for number in (1, 2, 3)
+        }
+        # A server may name itself in a way that others cannot use.
+        await cluster.stop(1)
+        await cluster.start(1, url="http://nowhere:7002", listen="server1:7002")
+        await asyncio.sleep(10)
+        assert cluster.servers[2].urls[1] == "http://server1:7002"

@@ -138,10 +138,10 @@ test-slow-docs: $(TOOLS)
 
 CLIENTS := clients pyetcd/client pyetcd/ctl
 test-slow-pyetcd: $(TOOLS)
-	$(SLOW) tests/pyetcd $(addprefix --ignore tests/,pyetcd/maintenance $(CLIENTS))
+	$(SLOW) tests/pyetcd $(addprefix --ignore tests/,pyetcd/backup $(CLIENTS))
 
 test-slow-backups: $(TOOLS)
-	$(SLOW) tests/pyetcd/maintenance
+	$(SLOW) tests/pyetcd/backup
 
 test-slow-clients: $(TOOLS)
 	$(SLOW) $(addprefix tests/,$(CLIENTS))
@@ -168,7 +168,7 @@ test-extended: $(TOOLS) site test-wheel test-pure
 
 # Tests the compiled modules, also in real members, in the environment of the target's first prerequisite.
 # Tests that replace parts of the sources are left out, as are the simulators and the reader of etcd's files.
-UNCOMPILED := raft/sim raft/lab pyetcd/bbolt
+UNCOMPILED := raft/sim raft/lab pyetcd/base/bbolt
 PYTEST_COMPILED = PYTHONSAFEPATH=1 $(<D)/bin/python -m pytest -q -o pythonpath=
 # Makes warnings errors in the members' processes too, except for mypyc's (see pyproject.toml).
 STRICT := PYTHONWARNINGS='error,ignore:the (type'
@@ -220,7 +220,7 @@ test-pure: $(TOOLS)
 		assert msgpack.Packer.__module__ == "msgpack.fallback"'
 	$(PURE) $(PYTEST) -q -k "not uvloop and not relay" tests/raft/test_codec.py tests/raft/storage/test_wal.py \
 		tests/raft/storage/test_snapshots.py tests/raft/transport tests/pyetcd/server/test_commands.py \
-		tests/pyetcd/test_member.py tests/pyetcd/client/v2/test_real_members.py \
+		tests/pyetcd/member/test_member.py tests/pyetcd/client/v2/test_real_members.py \
 		$(CRASHES)::test_restart_after_snapshots_keeps_everything \
 		$(CRASHES)::test_killed_single_member_loses_no_acknowledged_write
 
@@ -331,7 +331,7 @@ site: $(SITE)
 site-serve: $(SITE)
 	$(MKDOCS) serve --config-file scripts/site/mkdocs.yml
 
-# Generates pyetcd/v3/messages from pyetcd/v3/proto.
+# Generates pyetcd/protocol/messages from pyetcd/protocol/proto.
 messages: $(TOOLS)
 	$(BIN)/python scripts/v3_messages.py
 

@@ -3,7 +3,7 @@
 import gc
 import sys
 
-from pyetcd.system.process import end_on_signals
+from pyetcd.base.system.process import end_on_signals
 
 
 def main() -> None:
@@ -12,7 +12,7 @@ def main() -> None:
     # Exit quietly on signals. Otherwise, Ctrl-C during an import would print a traceback.
     end_on_signals()
     try:
-        import pyetcd.system.installation  # noqa: F401 (checks it)
+        import pyetcd.base.system.installation  # noqa: F401 (checks it)
         from pyetcd import cli
     except ImportError as error:
         is_pythons = error.name in sys.stdlib_module_names

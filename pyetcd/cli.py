@@ -23,32 +23,32 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final, NoReturn, Protocol, TypeVar
 
-from pyetcd.bootstrap import BootstrapError, ClusterFull, Use, used_as
-from pyetcd.certificates.contexts import TlsError
-from pyetcd.config import Config, ConfigError, Note, ShowAndExit, parse
-from pyetcd.http import ListenError, bind
-from pyetcd.member import Environment, RunningMember
-from pyetcd.repairing_member import RepairingMember
-from pyetcd.server.commands import BadCommand
-from pyetcd.server.consistency_check import Diverged
-from pyetcd.system import garbage, logs
-from pyetcd.system.log_outputs import open_outputs
-from pyetcd.system.memory import container_limit, keep_large_buffers, machine_memory
-from pyetcd.system.process import (
+from pyetcd.base.certificates.contexts import TlsError
+from pyetcd.base.system import garbage, logs
+from pyetcd.base.system.log_outputs import open_outputs
+from pyetcd.base.system.memory import container_limit, keep_large_buffers, machine_memory
+from pyetcd.base.system.process import (
     end_on_signals,
     name_process,
     notify_service_manager,
     open_standard_streams,
     raise_descriptor_limit,
 )
-from pyetcd.system.service_status import report_status
-from pyetcd.system.watchdog import send_signs_of_life
+from pyetcd.base.system.service_status import report_status
+from pyetcd.base.system.watchdog import send_signs_of_life
+from pyetcd.config import Config, ConfigError, Note, ShowAndExit, parse
+from pyetcd.http import ListenError, bind
+from pyetcd.member import Environment, RunningMember
+from pyetcd.member.bootstrap import BootstrapError, ClusterFull, Use, used_as
+from pyetcd.member.repairing_member import RepairingMember
+from pyetcd.server.commands import BadCommand
+from pyetcd.server.consistency_check import Diverged
 from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 from raft import CorruptRecord, RaftError
 
 if TYPE_CHECKING:
     # Imported lazily at run time to keep member startup fast.
-    from pyetcd.discovery.options import Options
+    from pyetcd.proxy.discovery.options import Options
 
 log = logging.getLogger(__name__)
 
@@ -152,8 +152,8 @@ def _log_notes(notes: Iterable[Note]) -> None:
 def _main_of_command(command: str, argv: list[str]) -> int:
     # Import lazily to keep member startup fast.
     from pyetcd.config.proxies import parse_gateway, parse_grpc_proxy
-    from pyetcd.discovery.options import read_options
     from pyetcd.proxy.commands import TcpGateway, start_grpc_proxy
+    from pyetcd.proxy.discovery.options import read_options
 
     if command == "discovery":
         options = _read_flags(lambda: read_options(argv))
@@ -253,8 +253,8 @@ async def start_discovery(options: "Options", on_end: Callable[[], None]) -> Run
     """Start a discovery service, with an embedded store unless `--etcd` is set."""
     from tempfile import TemporaryDirectory
 
-    from pyetcd.discovery.options import store_config
-    from pyetcd.discovery.service import DiscoveryService
+    from pyetcd.proxy.discovery.options import store_config
+    from pyetcd.proxy.discovery.service import DiscoveryService
 
     if options.etcd:
         return await DiscoveryService.start(options, options.etcd)

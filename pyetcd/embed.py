@@ -13,11 +13,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Self
 
-import pyetcd.system.installation  # noqa: F401 (checks it)
+import pyetcd.base.system.installation  # noqa: F401 (checks it)
+from pyetcd.base.system.log_outputs import JOURNAL, STREAMS
 from pyetcd.config import Config, ConfigError, parse
 from pyetcd.config.flags import LOG_FLAGS
 from pyetcd.member import RunningMember
-from pyetcd.system.log_outputs import JOURNAL, STREAMS
 
 log = logging.getLogger(__name__)
 

@@ -1,11 +1,12 @@
 """The version of pyetcd, and the version of etcd whose API it serves.
 
 `/version` reports etcd's version numbers, because clients use them to detect supported features.
+Do not move this file: the `pyetcd apply` of every release recognizes the sources by it.
 """
 
 from typing import Final
 
-from pyetcd import errors
+from pyetcd.protocol import v2_errors
 
 VERSION: Final = "1.5.0"
 
@@ -26,8 +27,8 @@ STORAGE_VERSION: Final = "3.6.0"
 # The value of "etcdcluster" until the cluster version is set.
 UNDECIDED_CLUSTER_VERSION: Final = "not_decided"
 
-# Whether pyetcd runs compiled, judging by the file from which the `errors` module was loaded.
-IS_COMPILED: Final = not errors.__file__.endswith((".py", ".pyc"))
+# Whether pyetcd runs compiled, judging by the file from which `v2_errors` was loaded.
+IS_COMPILED: Final = not v2_errors.__file__.endswith((".py", ".pyc"))
 
 
 def major_minor(version: str) -> str:

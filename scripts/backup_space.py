@@ -19,9 +19,9 @@ from itertools import cycle, islice
 from pathlib import Path
 from typing import Final
 
+from pyetcd.backup.archive.choice.best_copy import read_archive
+from pyetcd.backup.archive.directory import Directory
 from pyetcd.client.v3 import AsyncClient
-from pyetcd.maintenance.archive.choice.best_copy import read_archive
-from pyetcd.maintenance.archive.directory import Directory
 from scripts.bench.options import positive
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.small_disk import small_disk

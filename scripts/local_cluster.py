@@ -20,7 +20,7 @@ from typing import Final
 from local_network import Network
 
 from pyetcd.http import Listener, Request, Route, Router, bind, cors, error
-from pyetcd.pages import Ports, routes
+from pyetcd.member.pages import Ports, routes
 from pyetcd.ui import Files, greet
 
 NAMES: Final = ("infra0", "infra1", "infra2")

@@ -22,11 +22,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from pyetcd.client import Client, ClientError
-from pyetcd.v3.errors import DEADLINE_EXCEEDED, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
-from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest
+from pyetcd.protocol.v3_errors import DEADLINE_EXCEEDED, V3Error
 from raft.sim.clock import Clock
 from scripts.harness.processes import IMPORT_PATH, Cluster, wait_for
 from scripts.soak.coordination.stage import patience

@@ -1,4 +1,4 @@
-"""Writes the modules of pyetcd/v3/messages from the definitions in pyetcd/v3/proto.
+"""Writes the modules of pyetcd/protocol/messages from the definitions in pyetcd/protocol/proto.
 
 python scripts/v3_messages.py            write the modules
 python scripts/v3_messages.py --check    fail if a module is not what would be written
@@ -29,8 +29,8 @@ from google.protobuf.descriptor_pb2 import (
 from grpc_tools import protoc
 
 ROOT = Path(__file__).parents[1]
-PROTO = ROOT / "pyetcd" / "v3" / "proto"
-MESSAGES = ROOT / "pyetcd" / "v3" / "messages"
+PROTO = ROOT / "pyetcd" / "protocol" / "proto"
+MESSAGES = ROOT / "pyetcd" / "protocol" / "messages"
 HTTP_ANNOTATIONS = "google/api/annotations.proto"
 # The .proto files whose messages are on the hot path or make up large responses. Their classes get
 # specialized code for each field; all others are encoded from a field table.
@@ -130,8 +130,8 @@ def module_lines(
 
     `homes` names the module of each message.
     """
-    package = "pyetcd.v3.messages"
-    yield f'"""The messages defined in pyetcd/v3/proto/{file.name}.\n'
+    package = "pyetcd.protocol.messages"
+    yield f'"""The messages defined in pyetcd/protocol/proto/{file.name}.\n'
     yield GENERATED
     yield "from enum import IntEnum"
     yield f"from {package}.message import INT64, UINT32, UINT64, Fields, Message, add_message"
@@ -331,8 +331,8 @@ def services_lines(files: list[FileDescriptorProto], homes: dict[str, str]) -> I
     yield '"""The methods of all services, keyed by gRPC path.\n'
     yield GENERATED
     yield "from typing import Final"
-    yield f"from pyetcd.v3.messages import {', '.join(sorted(set(homes.values())))}"
-    yield "from pyetcd.v3.messages.method import method, with_names"
+    yield f"from pyetcd.protocol.messages import {', '.join(sorted(set(homes.values())))}"
+    yield "from pyetcd.protocol.messages.method import method, with_names"
     yield "_METHODS: Final = {"
     for file in files:
         for service in file.service:

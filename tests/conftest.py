@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from pyetcd.system.logs import PACKAGES
+from pyetcd.base.system.logs import PACKAGES
 from pyetcd.testing import Server
 from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster

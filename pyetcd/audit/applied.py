@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import APPLIED, AuditLog, Sender, Target
-from pyetcd.parsers.urls import without_credentials
+from pyetcd.base.parsers.urls import without_credentials
 from pyetcd.server import commands
 from pyetcd.server.commands import Command
 from pyetcd.server.requests.waiters import PermissionsChanged, Result

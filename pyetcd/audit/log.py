@@ -13,11 +13,11 @@ from pyetcd.audit import notices
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.outputs import open_output
 from pyetcd.audit.queues import Queues
+from pyetcd.base.system import real_time as time
+from pyetcd.base.system.logs import NOTICE
+from pyetcd.base.system.throttled_log import INTERVAL_SECONDS
 from pyetcd.config.audit import AuditConfig
 from pyetcd.monitoring.metric import Metric, counters, gauge
-from pyetcd.system import real_time as time
-from pyetcd.system.logs import NOTICE
-from pyetcd.system.throttled_log import INTERVAL_SECONDS
 
 log = logging.getLogger(__name__)
 

@@ -4,7 +4,7 @@ import logging
 from collections.abc import Mapping
 from typing import Final
 
-from pyetcd.system.logs import NOTICE
+from pyetcd.base.system.logs import NOTICE
 
 # The error of a login to an existing user. Other failures are not logged, because they have no
 # user name: an unknown one may be a password that was typed in the wrong field.

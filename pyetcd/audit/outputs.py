@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from pyetcd.audit.classes import Audit
+from pyetcd.base.system.log_outputs import JOURNAL, STREAMS, JournalHandler, LogFile, Rotation
+from pyetcd.base.system.logs import NOTICE
 from pyetcd.config.audit import AuditConfig
-from pyetcd.system.log_outputs import JOURNAL, STREAMS, JournalHandler, LogFile, Rotation
-from pyetcd.system.logs import NOTICE
 
 # How many files share the space of one class, if that is large enough
 _FILES: Final = 4

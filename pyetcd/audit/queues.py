@@ -14,7 +14,7 @@ from typing import Final
 
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.outputs import Output
-from pyetcd.system import real_time as time
+from pyetcd.base.system import real_time as time
 
 log = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ API. All three use `endpoints` for failover and retries. Below it, `grpc` carrie
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-import pyetcd.system.installation  # noqa: F401 (checks it)
+import pyetcd.base.system.installation  # noqa: F401 (checks it)
 from pyetcd.client import v3
 
 # The redundant `as` tells type checkers that these names are re-exported.

@@ -10,7 +10,7 @@ import threading
 from contextlib import ExitStack
 from typing import Any, Final
 
-from pyetcd.certificates.clients import RenewingContext
+from pyetcd.base.certificates.clients import RenewingContext
 from pyetcd.client.forks import PerProcess
 from pyetcd.client.transport import Address
 

@@ -14,12 +14,12 @@ from typing import Any, Final, cast
 
 from aiohappyeyeballs import start_connection
 
+from pyetcd.base.system.socket_options import try_options
 from pyetcd.client.dialing import HEAD_START_SECONDS, look_up
 from pyetcd.client.forks import close_in_children
 from pyetcd.client.http import is_readable, is_silent
 from pyetcd.client.lines import keep_alive
 from pyetcd.client.transport import Address
-from pyetcd.system.socket_options import try_options
 
 # Reading pauses when more than this is buffered, so that an unconsumed watch cannot exhaust memory.
 _MAX_BUFFERED_BYTES: Final = 1 << 18

@@ -11,7 +11,7 @@ from http import HTTPStatus
 from typing import Final, TypeVar
 
 from pyetcd.client.errors import ClientError, Refused, Unavailable
-from pyetcd.errors import EtcdError
+from pyetcd.protocol.v2_errors import EtcdError
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
-from pyetcd.certificates.clients import system_context
+from pyetcd.base.certificates.clients import system_context
 from pyetcd.client.alpn import Offering
 from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
 from pyetcd.client.exchange import BlockingTransport

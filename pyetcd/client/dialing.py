@@ -9,7 +9,7 @@ import selectors
 import socket
 from typing import Any, Final, cast
 
-from pyetcd.system import real_time as time
+from pyetcd.base.system import real_time as time
 
 # How long a connection attempt runs before the next address is tried in parallel (RFC 8305)
 HEAD_START_SECONDS: Final = 0.25

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
+from pyetcd.base.parsers.go_duration import parse_duration
 from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.errors import BadSetting
 from pyetcd.client.exchange import complete
 from pyetcd.client.settings import ConnectionSettings
-from pyetcd.parsers.go_duration import parse_duration
 
 _PREFIX: Final = "ETCDCTL_"
 # Each setting has a variable of the same name. These have etcdctl 2's names too, which rank lower.

@@ -8,8 +8,8 @@ import threading
 import time
 from typing import Any, Final
 
+from pyetcd.base.system import real_time
 from pyetcd.client import forks
-from pyetcd.system import real_time
 
 # The longest time for which a fork delays the loops, and the loops delay a fork
 _PAUSE_SECONDS: Final = 1.0

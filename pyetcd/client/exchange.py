@@ -9,13 +9,13 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from pyetcd.base.system.socket_options import try_options
 from pyetcd.client.dialing import connect_tcp
 from pyetcd.client.http import is_readable, is_silent
 from pyetcd.client.lines import keep_alive
 from pyetcd.client.pool import Pool
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import Address, OnHeader
-from pyetcd.system.socket_options import try_options
 
 if TYPE_CHECKING:
     import ssl

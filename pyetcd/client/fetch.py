@@ -13,7 +13,7 @@ from contextlib import ExitStack, asynccontextmanager, contextmanager
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote, urljoin, urlsplit
 
-from pyetcd.certificates.clients import system_context
+from pyetcd.base.certificates.clients import system_context
 from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
 from pyetcd.client.endpoints import MAX_REDIRECTS, Credentials
 from pyetcd.client.http import BadAnswer, Connection

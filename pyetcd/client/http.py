@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping
 from enum import Enum, auto
 from typing import Final, Generic, Protocol, TypeVar
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.reasons import is_tls_error
-from pyetcd.system import real_time as time
 
 _MAX_LINE_BYTES: Final = 1 << 16
 _MAX_HEADERS: Final = 1000

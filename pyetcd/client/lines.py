@@ -4,7 +4,7 @@ import socket
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from pyetcd.system.socket_options import detect_lost_peer
+from pyetcd.base.system.socket_options import detect_lost_peer
 
 # How long a stream may be idle before TCP keepalive starts to check its connection
 _IDLE_SECONDS: Final = 10

@@ -5,12 +5,12 @@ import logging
 from collections import defaultdict
 from collections.abc import Callable
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import Unavailable
 from pyetcd.client.lines import Lines
 from pyetcd.client.request import EndpointRequest
 from pyetcd.client.transport import CHECK_SECONDS, HUNG
-from pyetcd.system import real_time as time
 
 log = logging.getLogger(__name__)
 

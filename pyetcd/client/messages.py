@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from pyetcd.client.errors import NotEtcd, Refused
 
 if TYPE_CHECKING:
-    from pyetcd.v3.messages import Message
+    from pyetcd.protocol.messages import Message
 
 # A larger message is decoded in steps of this size, between which other tasks run.
 _STEP_BYTES: Final = 64 << 10
@@ -65,7 +65,7 @@ async def fields_of(kind: "type[Message]", data: bytes) -> dict[str, Any]:
     try:
         if len(data) <= _STEP_BYTES:
             return kind.decode(data).to_dict()
-        from pyetcd.v3.messages.wire import read_field
+        from pyetcd.protocol.messages.wire import read_field
 
         # Any run of a message's fields is a message too.
         fields: dict[str, Any] = {}

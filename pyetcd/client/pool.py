@@ -6,6 +6,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Generic
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import Attempt, Closed
 from pyetcd.client.http import BadAnswer, Connection, S, etcd_index
 from pyetcd.client.lines import Lines
@@ -19,7 +20,6 @@ from pyetcd.client.transport import (
     OnHeader,
     split_url,
 )
-from pyetcd.system import real_time as time
 
 
 class ProgressLimit:

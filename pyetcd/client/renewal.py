@@ -15,11 +15,11 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Final, TypeAlias
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import ClientError
 from pyetcd.client.forks import Origin
-from pyetcd.errors import EtcdError
-from pyetcd.system import real_time as time
+from pyetcd.protocol.v2_errors import EtcdError
 
 # Sends one renewal to an endpoint, with a timeout in seconds. Returns the new TTL in seconds, or 0
 # if there is nothing left to renew. If it raises ClientError or EtcdError, the renewal is retried.

@@ -11,7 +11,7 @@ from pyetcd.client.lines import Lines
 from pyetcd.client.messages import Messages
 
 if TYPE_CHECKING:
-    from pyetcd.v3.messages import Message
+    from pyetcd.protocol.messages import Message
 
 JSON: Final = "application/json"
 # The placeholder that traces show instead of a body that contains a password.

@@ -3,7 +3,7 @@
 import os
 import ssl
 
-from pyetcd.certificates.clients import (
+from pyetcd.base.certificates.clients import (
     EncryptedKey,
     client_context,
     refuse_passphrase,

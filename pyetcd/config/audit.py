@@ -4,10 +4,10 @@ import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pyetcd.base.system.log_outputs import STREAMS
 from pyetcd.config.command_line import ConfigError, Settings
 from pyetcd.config.logging import output_named, read_log_outputs
 from pyetcd.config.security import IN_MEMORY
-from pyetcd.system.log_outputs import STREAMS
 
 # Log files are rotated at whole MiB, and the audit log needs three for each of its five classes.
 MIN_BYTES: Final = 16 << 20

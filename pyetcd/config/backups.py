@@ -4,8 +4,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pyetcd.base.parsers.backup_location import S3Url, parse_backup_location
 from pyetcd.config.command_line import ConfigError, Settings
-from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 
 # The shortest intervals allowed for full and for continuous backups
 MIN_SECONDS: Final = 1.0

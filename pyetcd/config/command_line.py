@@ -18,6 +18,26 @@ from pathlib import Path
 from textwrap import wrap
 from typing import Final, NamedTuple, TypeAlias, TypeVar, assert_never
 
+from pyetcd.base.parsers.go_duration import to_seconds
+from pyetcd.base.parsers.redaction import redacted_value
+from pyetcd.base.parsers.units import (
+    MILLISECOND,
+    SECOND,
+    YEAR,
+    nanoseconds,
+    parse_size,
+    parse_time,
+    reject_capital_m,
+)
+from pyetcd.base.parsers.urls import (
+    UrlError,
+    Urls,
+    address,
+    parse_url_list,
+    parse_urls,
+    without_credentials,
+)
+from pyetcd.base.system.logs import one_line
 from pyetcd.config.flags import (
     DEFAULT_CLIENT_URLS,
     FLAGS,
@@ -31,26 +51,6 @@ from pyetcd.config.flags import (
     Support,
     flag_named,
 )
-from pyetcd.parsers.go_duration import to_seconds
-from pyetcd.parsers.redaction import redacted_value
-from pyetcd.parsers.units import (
-    MILLISECOND,
-    SECOND,
-    YEAR,
-    nanoseconds,
-    parse_size,
-    parse_time,
-    reject_capital_m,
-)
-from pyetcd.parsers.urls import (
-    UrlError,
-    Urls,
-    address,
-    parse_url_list,
-    parse_urls,
-    without_credentials,
-)
-from pyetcd.system.logs import one_line
 from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 
 # A flag's parsed value: a str for TEXT, CHOICE and ADDRESS, an int for NUMBER and LIMIT, a bool for
@@ -336,7 +336,7 @@ def _defaults(flags: Mapping[str, Flag] = FLAGS) -> Settings:
 def version_text() -> str:
     """Return the output of `--version`. Scripts parse the first line, which matches etcd's."""
     # Imported lazily to speed up startup.
-    from pyetcd.system.build import commit
+    from pyetcd.base.system.build import commit
 
     sha = commit()
     lines = [

@@ -1,7 +1,7 @@
 """The configuration of a member or proxy, and the rules that involve several flags.
 
 `parse` detects every error that does not depend on the disk or the network. It leaves
-`pyetcd.bootstrap` to check that `--initial-cluster` contains this member, because that check is
+`pyetcd.member` to check that `--initial-cluster` contains this member, because that check is
 skipped, as in etcd, if the member already has a WAL.
 """
 
@@ -14,7 +14,23 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from pyetcd.certificates.files import TlsFiles
+from pyetcd.base.certificates.files import TlsFiles
+from pyetcd.base.parsers.revision_bump import DEFAULT_BUMP, BumpOption, parse_bump
+from pyetcd.base.parsers.urls import (
+    UrlError,
+    Urls,
+    UrlsMap,
+    address,
+    format_urls_map,
+    is_secure,
+    is_unix,
+    parse_url_list,
+    parse_urls,
+    parse_urls_map,
+    two_schemes,
+    without_slashes,
+)
+from pyetcd.base.system.log_outputs import Rotation
 from pyetcd.config.audit import AuditConfig, read_audit
 from pyetcd.config.backups import BackupConfig, check_s3_support, read_backups
 from pyetcd.config.command_line import (
@@ -45,22 +61,6 @@ from pyetcd.config.flags import (
 from pyetcd.config.logging import read_log_outputs, read_log_rotation, read_package_levels
 from pyetcd.config.root_password import RootPassword, find_root_password
 from pyetcd.config.security import IN_MEMORY, JwtConfig, read_jwt, read_tls_files
-from pyetcd.parsers.revision_bump import DEFAULT_BUMP, BumpOption, parse_bump
-from pyetcd.parsers.urls import (
-    UrlError,
-    Urls,
-    UrlsMap,
-    address,
-    format_urls_map,
-    is_secure,
-    is_unix,
-    parse_url_list,
-    parse_urls,
-    parse_urls_map,
-    two_schemes,
-    without_slashes,
-)
-from pyetcd.system.log_outputs import Rotation
 
 # The longest election timeout allowed. A larger value was probably given in the wrong unit.
 MAX_ELECTION_MILLISECONDS: Final = 50_000
@@ -190,7 +190,7 @@ class Config:
     client_tls: TlsFiles
     peer_tls: TlsFiles
 
-    # Log levels by etcd package name, for `pyetcd.system.logs.setup`; "*" means all other packages.
+    # Log levels by etcd package name, for `logs.setup`; "*" means all other packages.
     log_package_levels: Mapping[str, int]
     # The log destinations: "stderr", "stdout", the journal or file paths
     log_outputs: tuple[str, ...]
@@ -582,7 +582,7 @@ def _lists_members(settings: Settings) -> bool:
 
 def _initial_cluster(settings: Settings, name: str) -> UrlsMap:
     text = settings.text("initial-cluster")
-    # With discovery, list only this member for now; `pyetcd.bootstrap` finds the others later.
+    # With discovery, list only this member for now; `pyetcd.member` finds the others later.
     if not _lists_members(settings) or any(map(settings.text, DISCOVERY_FLAGS)):
         return {name: _urls(settings, "initial-advertise-peer-urls", "peer-addr")}
     try:

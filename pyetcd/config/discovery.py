@@ -3,9 +3,9 @@
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
+from pyetcd.base.parsers.urls import parse_urls, without_credentials
 from pyetcd.config.command_line import ConfigError, Settings
 from pyetcd.config.flags import AUTO
-from pyetcd.parsers.urls import parse_urls, without_credentials
 
 # The flags that enable discovery as an alternative to --initial-cluster
 DISCOVERY_FLAGS: Final = ("discovery", "discovery-srv", "discovery-endpoints")

@@ -3,9 +3,9 @@
 import json
 import logging
 
+from pyetcd.base.system.log_outputs import JOURNAL, STREAMS, Rotation
+from pyetcd.base.system.logs import LevelsError, parse_level, parse_package_levels
 from pyetcd.config.command_line import ConfigError, Settings
-from pyetcd.system.log_outputs import JOURNAL, STREAMS, Rotation
-from pyetcd.system.logs import LevelsError, parse_level, parse_package_levels
 
 
 def read_log_outputs(settings: Settings) -> tuple[str, ...]:

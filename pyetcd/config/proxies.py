@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pyetcd.certificates.files import TlsFiles
+from pyetcd.base.certificates.files import TlsFiles
+from pyetcd.base.parsers.urls import UrlError, Urls, address, is_secure, parse_urls
 from pyetcd.config.command_line import ConfigError, Note, Settings, read_command
 from pyetcd.config.flags import FLAGS, Kind, Section, Support, read_rows, useless_rows
 from pyetcd.config.security import read_tls_files
-from pyetcd.parsers.urls import UrlError, Urls, address, is_secure, parse_urls
 
 DEFAULT_PORT: Final = 2379
 

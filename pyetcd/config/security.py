@@ -5,7 +5,7 @@ import ssl
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pyetcd.certificates.files import (
+from pyetcd.base.certificates.files import (
     CIPHERS,
     TLS_1_3_SUITES,
     AddressCheck,
@@ -13,10 +13,10 @@ from pyetcd.certificates.files import (
     TlsFiles,
     TlsProtocol,
 )
+from pyetcd.base.parsers.urls import Urls, address, is_secure, is_unix
+from pyetcd.base.system import logs
 from pyetcd.config.command_line import ConfigError, Settings, parse_seconds
 from pyetcd.config.flags import FLAGS
-from pyetcd.parsers.urls import Urls, address, is_secure, is_unix
-from pyetcd.system import logs
 from raft.transport.network import HOST_OF_SOCKETS
 
 # The `--data-dir` value that makes a member keep its data only in memory

@@ -1,6 +1,6 @@
 """Reads a backup or a `--backup-dir` for `snapshot restore` and `snapshot status`.
 
-Import this module lazily: it loads `pyetcd.maintenance`, which would slow `--help` and completion.
+Import this module lazily: it loads `pyetcd.backup`, which would slow `--help` and completion.
 """
 
 import logging
@@ -16,24 +16,24 @@ from typing import Final, NamedTuple
 
 import click
 
+from pyetcd.backup.access import with_access_salt
+from pyetcd.backup.archive.branches import Branches
+from pyetcd.backup.archive.catalog import Name, list_files
+from pyetcd.backup.archive.choice.best_copy import list_locations, read_best, read_same
+from pyetcd.backup.archive.latecomer import find_awaiting
+from pyetcd.backup.archive.location import open_location
+from pyetcd.backup.archive.replay import Goal
+from pyetcd.backup.archive.wrong_path import reject_parent, require_empty
+from pyetcd.backup.backup import digest_of, new_identities, skip_past
+from pyetcd.backup.errors import BackupError
+from pyetcd.backup.etcd.files import Data
+from pyetcd.backup.move import check_backups, choose_directory, unproven
+from pyetcd.backup.reading import read_with_origin
+from pyetcd.base.parsers.backup_location import S3Url, parse_backup_location
+from pyetcd.base.parsers.moment import parse_moment, show_moment, show_with_offset
+from pyetcd.base.parsers.urls import UrlsMap
 from pyetcd.ctl.long_work import progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments
-from pyetcd.maintenance.access import with_access_salt
-from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import Name, list_files
-from pyetcd.maintenance.archive.choice.best_copy import list_locations, read_best, read_same
-from pyetcd.maintenance.archive.latecomer import find_awaiting
-from pyetcd.maintenance.archive.location import open_location
-from pyetcd.maintenance.archive.replay import Goal
-from pyetcd.maintenance.archive.wrong_path import reject_parent, require_empty
-from pyetcd.maintenance.backup import digest_of, new_identities, skip_past
-from pyetcd.maintenance.errors import BackupError
-from pyetcd.maintenance.etcd.files import Data
-from pyetcd.maintenance.move import check_backups, choose_directory, unproven
-from pyetcd.maintenance.reading import read_with_origin
-from pyetcd.parsers.backup_location import S3Url, parse_backup_location
-from pyetcd.parsers.moment import parse_moment, show_moment, show_with_offset
-from pyetcd.parsers.urls import UrlsMap
 
 log = logging.getLogger("pyetcd.maintenance")
 

@@ -17,7 +17,7 @@ from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import ClusterClient, connect_directly, find_now, run_directly
 from pyetcd.ctl.v3.listing import child_name, children
 from pyetcd.ctl.v3.other_api import read_v2_node
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, SortOrder
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse, SortOrder
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _MAX_KEYS: Final = 200
@@ -100,8 +100,8 @@ async def _v3_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
 
 
 async def _others(cluster: ClusterClient, usage: str) -> Mapping[str, str | None]:
-    from pyetcd.v3.messages.auth_service import AuthRoleListRequest, AuthUserListRequest
-    from pyetcd.v3.messages.cluster import MemberListRequest
+    from pyetcd.protocol.messages.auth_service import AuthRoleListRequest, AuthUserListRequest
+    from pyetcd.protocol.messages.cluster import MemberListRequest
 
     if usage == "<memberID>":
         members = (await cluster.execute(MemberListRequest())).members

@@ -1,6 +1,6 @@
 """Verifies a backup, or one or more backup locations, for `snapshot status`.
 
-Import this module lazily: it loads `pyetcd.maintenance`, which would slow `--help` and completion.
+Import this module lazily: it loads `pyetcd.backup`, which would slow `--help` and completion.
 """
 
 import errno
@@ -9,6 +9,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from pyetcd.backup.archive.choice.survey import Survey
+from pyetcd.backup.archive.location import open_location
+from pyetcd.backup.archive.overview import describe_branches
+from pyetcd.backup.archive.verification import Verified, rehearse_restore, verify_changes
+from pyetcd.backup.errors import Archived, BackupError
+from pyetcd.backup.status import Status, read_status
+from pyetcd.base.parsers.backup_location import S3Url
 from pyetcd.ctl.archive import (
     PASS_ALL_LOCATIONS,
     check_without_backups,
@@ -18,13 +25,6 @@ from pyetcd.ctl.archive import (
     local_path,
 )
 from pyetcd.ctl.long_work import progress, text_of
-from pyetcd.maintenance.archive.choice.survey import Survey
-from pyetcd.maintenance.archive.location import open_location
-from pyetcd.maintenance.archive.overview import describe_branches
-from pyetcd.maintenance.archive.verification import Verified, rehearse_restore, verify_changes
-from pyetcd.maintenance.errors import Archived, BackupError
-from pyetcd.maintenance.status import Status, read_status
-from pyetcd.parsers.backup_location import S3Url
 
 
 class _Unread(NamedTuple):

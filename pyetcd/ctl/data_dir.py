@@ -1,6 +1,6 @@
 """The `backup` and `doctor` commands, which operate on a member's data directory.
 
-`pyetcd.maintenance` is imported lazily to keep `--help` and shell completion fast.
+`pyetcd.backup` is imported lazily to keep `--help` and shell completion fast.
 """
 
 from pathlib import Path
@@ -8,11 +8,11 @@ from typing import Final
 
 import click
 
+from pyetcd.base.system.process import interrupted_by_signals
 from pyetcd.ctl.grammar import GoCommand, raw_arguments, string, switch
 from pyetcd.ctl.long_work import Notes, progress, text_of
 from pyetcd.ctl.settings import Exit, Failed
 from pyetcd.ctl.v2.connection import refuse
-from pyetcd.system.process import interrupted_by_signals
 
 
 @click.command("backup", cls=GoCommand)
@@ -26,8 +26,8 @@ def backup(data_dir: str, wal_dir: str, backup_dir: str, backup_wal_dir: str) ->
 
     Starting a member with the copy as its --data-dir creates a new single-member cluster.
     """
-    from pyetcd.maintenance.backup import backup as back_up
-    from pyetcd.maintenance.errors import BackupError
+    from pyetcd.backup.backup import backup as back_up
+    from pyetcd.backup.errors import BackupError
 
     if not data_dir or not backup_dir:
         raise refuse("Provide --data-dir and --backup-dir")
@@ -58,8 +58,8 @@ def doctor(args: tuple[str, ...], wal_dir: str, repair: bool) -> None:
 
     The exit code is 1 if any directory has a problem that would prevent a member from starting.
     """
-    from pyetcd.maintenance.doctor import CannotRepair, compare, examine
-    from pyetcd.maintenance.doctor import repair as examine_and_repair
+    from pyetcd.backup.doctor import CannotRepair, compare, examine
+    from pyetcd.backup.doctor import repair as examine_and_repair
 
     if not args:
         raise refuse("Provide a data dir")

@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 import click
 from click.core import ParameterSource, augment_usage_errors
 
+from pyetcd.base.parsers.go_duration import parse_duration
+from pyetcd.base.parsers.units import SECOND, parse_size, parse_time
 from pyetcd.ctl import synonyms
 from pyetcd.ctl.abbreviations import oldest
 from pyetcd.ctl.settings import Exit, Failed, Settings, is_v2_selected, pass_settings
-from pyetcd.parsers.go_duration import parse_duration
-from pyetcd.parsers.units import SECOND, parse_size, parse_time
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem

@@ -12,10 +12,10 @@ from pyetcd.ctl.v3.bulk import Batch, Planned, apply, common_folder, preview, pr
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.output import counted, quoted
 from pyetcd.ctl.v3.transactions import parts, read_each
+from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.v3.key_files.documents import InvalidFile
 from pyetcd.v3.key_files.reading import NO_VALUES, USE_EXPORT, KeyFileReader
-from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.kv import KeyValue
 
 MAX_FILE_BYTES: Final = 256 << 20
 _SHOWN_KEYS: Final = 5

@@ -10,9 +10,9 @@ from typing import Final, Self
 
 import click
 
+from pyetcd.base.parsers.sizes import size_text
 from pyetcd.ctl.settings import Exit, Failed
 from pyetcd.ctl.v3.connection import describe
-from pyetcd.parsers.sizes import size_text
 
 # The interval between progress lines when stderr is not a terminal
 LINE_SECONDS: Final = 5.0

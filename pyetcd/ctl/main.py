@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from pyetcd.base.system.process import open_standard_streams
 from pyetcd.ctl import synonyms
 from pyetcd.ctl.commands import SHARED, V2, V3, Commands
 from pyetcd.ctl.grammar import GoGroup, Misuse, duration, size, string, switch
 from pyetcd.ctl.settings import FORMATS, Exit, Failed, Settings, is_v2_selected
-from pyetcd.system.process import open_standard_streams
 from pyetcd.version import VERSION
 
 if TYPE_CHECKING:

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from pyetcd.base.parsers.backup_location import S3Url
 from pyetcd.ctl.v3.connection import bad_arguments, failure
-from pyetcd.parsers.backup_location import S3Url
 
 if TYPE_CHECKING:
-    from pyetcd.maintenance.creating import Target
+    from pyetcd.backup.creating import Target
 
 COPY_THE_SOURCE: Final = (
     "copy the backup location or file that the first member's restore chose to this machine, and"

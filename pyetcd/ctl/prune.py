@@ -1,6 +1,6 @@
 """The `snapshot prune` command.
 
-`pyetcd.maintenance` is imported lazily to keep `--help` and shell completion fast.
+`pyetcd.backup` is imported lazily to keep `--help` and shell completion fast.
 """
 
 import time
@@ -8,18 +8,18 @@ from typing import TYPE_CHECKING
 
 import click
 
+from pyetcd.base.parsers.moment import show_moment
+from pyetcd.base.parsers.sizes import size_text
+from pyetcd.base.system.process import interrupted_by_signals
 from pyetcd.ctl.grammar import GoCommand, arguments, strings, switch
 from pyetcd.ctl.long_work import Notes, text_of
 from pyetcd.ctl.v3.connection import bad_arguments, failure
 from pyetcd.ctl.v3.output import counted, key_text
-from pyetcd.parsers.moment import show_moment
-from pyetcd.parsers.sizes import size_text
-from pyetcd.system.process import interrupted_by_signals
 
 if TYPE_CHECKING:
-    from pyetcd.maintenance.archive.catalog import History
-    from pyetcd.maintenance.archive.choice.descent import Contents
-    from pyetcd.maintenance.archive.choice.replaced import Plan
+    from pyetcd.backup.archive.catalog import History
+    from pyetcd.backup.archive.choice.descent import Contents
+    from pyetcd.backup.archive.choice.replaced import Plan
 
 
 @click.command("prune", cls=GoCommand)
@@ -35,11 +35,11 @@ def prune(text: str, branch: tuple[str, ...], yes: bool) -> None:
     deleted without --yes, or unless a restore of the current cluster would succeed. It is safe to
     interrupt and repeat the command.
     """
+    from pyetcd.backup.archive.choice.best_copy import list_locations
+    from pyetcd.backup.archive.choice.replaced import RULES_OUT_ANOTHER, plan_deletions
+    from pyetcd.backup.archive.location import open_location
+    from pyetcd.backup.errors import BackupError
     from pyetcd.ctl.archive import is_file, parse_source
-    from pyetcd.maintenance.archive.choice.best_copy import list_locations
-    from pyetcd.maintenance.archive.choice.replaced import RULES_OUT_ANOTHER, plan_deletions
-    from pyetcd.maintenance.archive.location import open_location
-    from pyetcd.maintenance.errors import BackupError
 
     if is_file(source := parse_source(text)):
         raise bad_arguments(f"{source} is a file", "pass the --backup-dir that holds it")
@@ -69,7 +69,7 @@ def prune(text: str, branch: tuple[str, ...], yes: bool) -> None:
 
 def _show(plan: "Plan", verb: str, history: "History", remark: str) -> None:
     """Print one line about a branch, and its contents on standard error."""
-    from pyetcd.maintenance.archive.overview import describe_origin
+    from pyetcd.backup.archive.overview import describe_origin
 
     first, last = history[0].name, history[-1].name
     cluster = f"cluster {first.cluster_id:x}{describe_origin(history)}"

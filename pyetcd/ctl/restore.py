@@ -1,6 +1,6 @@
 """The `snapshot restore` command.
 
-`pyetcd.maintenance` is imported lazily to keep `--help` and shell completion fast.
+`pyetcd.backup` is imported lazily to keep `--help` and shell completion fast.
 """
 
 import re
@@ -14,14 +14,9 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from pyetcd.ctl.grammar import GoCommand, past_time, raw_arguments, string, switch
-from pyetcd.ctl.long_work import Notes, progress, text_of
-from pyetcd.ctl.other_members import COPY_THE_SOURCE, Outcome, advise_others
-from pyetcd.ctl.v3.connection import bad_arguments, failure
-from pyetcd.ctl.v3.output import counted
-from pyetcd.parsers.backup_location import S3Url
-from pyetcd.parsers.revision_bump import DEFAULT_BUMP, BumpOption, parse_bump
-from pyetcd.parsers.urls import (
+from pyetcd.base.parsers.backup_location import S3Url
+from pyetcd.base.parsers.revision_bump import DEFAULT_BUMP, BumpOption, parse_bump
+from pyetcd.base.parsers.urls import (
     UrlError,
     Urls,
     UrlsMap,
@@ -30,11 +25,16 @@ from pyetcd.parsers.urls import (
     parse_url_list,
     parse_urls_map,
 )
-from pyetcd.system.process import interrupted_by_signals
+from pyetcd.base.system.process import interrupted_by_signals
+from pyetcd.ctl.grammar import GoCommand, past_time, raw_arguments, string, switch
+from pyetcd.ctl.long_work import Notes, progress, text_of
+from pyetcd.ctl.other_members import COPY_THE_SOURCE, Outcome, advise_others
+from pyetcd.ctl.v3.connection import bad_arguments, failure
+from pyetcd.ctl.v3.output import counted
 
 if TYPE_CHECKING:
-    from pyetcd.maintenance.backup import Summary
-    from pyetcd.maintenance.creating import Target
+    from pyetcd.backup.backup import Summary
+    from pyetcd.backup.creating import Target
 
 # A member's default name and peer URLs
 DEFAULT_NAME: Final = "default"
@@ -102,11 +102,11 @@ def restore(
     move, pass --bump-revision=0 to keep the revision and the history. Stop the old members first,
     and pass all their data directories or backup locations, which must prove that no write is lost.
     """
+    from pyetcd.backup.archive.replay import Goal
+    from pyetcd.backup.archive.undone import accounts_of, report_undone
+    from pyetcd.backup.backup import check_targets, create_members, new_identities, skip_past
+    from pyetcd.backup.errors import BackupError
     from pyetcd.ctl.archive import later_revisions, parse_sources, read_source, require_quoted_time
-    from pyetcd.maintenance.archive.replay import Goal
-    from pyetcd.maintenance.archive.undone import accounts_of, report_undone
-    from pyetcd.maintenance.backup import check_targets, create_members, new_identities, skip_past
-    from pyetcd.maintenance.errors import BackupError
 
     require_quoted_time(at, args)
     step, option = _read_bump(bump_revision, mark_compacted=mark_compacted)
@@ -192,7 +192,7 @@ def restore(
 @contextmanager
 def _reading_for(expected: Outcome | None) -> Iterator[None]:
     """Say which backups to copy if another member's restore cannot be repeated from these."""
-    from pyetcd.maintenance.errors import BackupError
+    from pyetcd.backup.errors import BackupError
 
     try:
         yield
@@ -204,7 +204,7 @@ def _reading_for(expected: Outcome | None) -> Iterator[None]:
 
 def _read_bump(text: str, *, mark_compacted: bool) -> tuple[int, BumpOption]:
     """Return the step, which is 0 for a planned move, and the option. Raises Failed if invalid."""
-    from pyetcd.maintenance.creating import SKIPPED_REVISIONS
+    from pyetcd.backup.creating import SKIPPED_REVISIONS
 
     try:
         option = parse_bump(text)
@@ -219,7 +219,7 @@ def _read_bump(text: str, *, mark_compacted: bool) -> tuple[int, BumpOption]:
 
 def _targets(urls_map: UrlsMap, name: str, data_dir: str, wal_dir: str) -> list["Target"]:
     """Return the directories of the named member, or of all members if `name` is empty."""
-    from pyetcd.maintenance.creating import Target
+    from pyetcd.backup.creating import Target
 
     if name:
         log_dir = Path(wal_dir) if wal_dir else None

@@ -1,6 +1,6 @@
 """The `snapshot` commands, which save, verify and restore backups.
 
-`pyetcd.maintenance` is imported lazily, because it would slow down the help and completion.
+`pyetcd.backup` is imported lazily, because it would slow down the help and completion.
 """
 
 import asyncio
@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from pyetcd.base.parsers.sizes import size_text
+from pyetcd.base.system.process import interrupted_by_signals
 from pyetcd.client import ClientError
 from pyetcd.ctl.grammar import GoGroup, arguments, raw_arguments
 from pyetcd.ctl.long_work import Notes, progress, text_of
@@ -20,9 +22,7 @@ from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, find, receive
 from pyetcd.ctl.v3.connection import Exit as Exit3
 from pyetcd.ctl.v3.output import Plain, show_report
-from pyetcd.parsers.sizes import size_text
-from pyetcd.system.process import interrupted_by_signals
-from pyetcd.v3.messages.maintenance import (
+from pyetcd.protocol.messages.maintenance import (
     SnapshotRequest,
     SnapshotResponse,
     StatusRequest,
@@ -30,7 +30,7 @@ from pyetcd.v3.messages.maintenance import (
 )
 
 if TYPE_CHECKING:
-    from pyetcd.maintenance.status import Status
+    from pyetcd.backup.status import Status
 
 
 @click.group("snapshot", cls=GoGroup)
@@ -78,9 +78,9 @@ def status(settings: Settings, args: tuple[str, ...]) -> None:
     periods can be restored, and which location a restore would use. Exits with status 1 if a file
     is damaged or missing, or if a restore would fail.
     """
+    from pyetcd.backup.errors import BackupError
     from pyetcd.ctl.archive import parse_sources
     from pyetcd.ctl.backup_status import Inspection
-    from pyetcd.maintenance.errors import BackupError
 
     inspection = Inspection(parse_sources("status", args))
     try:
@@ -138,8 +138,8 @@ async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
 
     Returns the server's version and whether the cluster has a leader.
     """
-    from pyetcd.maintenance import backup
-    from pyetcd.maintenance.errors import BackupError
+    from pyetcd.backup import backup
+    from pyetcd.backup.errors import BackupError
 
     version, has_leader = "", True
     try:

@@ -72,8 +72,8 @@ def hash_kv(settings: Settings, file: str, rev: int) -> None:
     Snapshots with the same hash have the same keys. The result is not comparable with the output of
     "endpoint hashkv" on pyetcd members, which compute their hash differently.
     """
-    from pyetcd.maintenance.errors import BackupError
-    from pyetcd.maintenance.status import read_history_hash
+    from pyetcd.backup.errors import BackupError
+    from pyetcd.backup.status import read_history_hash
 
     path = Path(file)
     try:

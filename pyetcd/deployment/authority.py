@@ -14,8 +14,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from pyetcd.certificates.parsing import common_name_of
-from pyetcd.certificates.pem import read_blocks
+from pyetcd.base.certificates.parsing import common_name_of
+from pyetcd.base.certificates.pem import read_blocks
 from pyetcd.deployment.machines import Machine
 
 CA_LIFETIME: Final = timedelta(days=3650)

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Final, TypeAlias
 from zlib import crc32
 
+from pyetcd.base.system.files import create_private, flush_directory, flush_file
 from pyetcd.deployment import InitError
 from pyetcd.deployment.machines import ADMIN
-from pyetcd.system.files import create_private, flush_directory, flush_file
 
 _JOURNAL: Final = Path(ADMIN, ".journal")
 

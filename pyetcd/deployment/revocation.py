@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from pyetcd.certificates.pem import read_blocks
+from pyetcd.base.certificates.pem import read_blocks
 from pyetcd.deployment import InitError
 from pyetcd.deployment.authority import KeyPair, serial_of
 from pyetcd.deployment.draft import Draft

@@ -3,8 +3,8 @@
 import re
 from typing import Final
 
+from pyetcd.base.step_size import StepSize
 from pyetcd.http.request_head import Refused, read_header
-from pyetcd.step_size import StepSize
 
 # The maximum length of a chunk-size or trailer line, as in Go
 _LINE_BYTES: Final = 4096

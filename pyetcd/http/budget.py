@@ -18,8 +18,8 @@ Stalled streams are reset while a response is queued or the reserve is in use.
 import logging
 from typing import Final, Protocol
 
-from pyetcd.step_size import StepSize
-from pyetcd.system.throttled_log import ThrottledLog
+from pyetcd.base.step_size import StepSize
+from pyetcd.base.system.throttled_log import ThrottledLog
 
 log = logging.getLogger(__name__)
 

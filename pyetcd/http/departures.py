@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 
 # How many connections to close per iteration: a few milliseconds of work, mostly in the kernel
 CLOSED_PER_ITERATION: Final[StepSize] = 100

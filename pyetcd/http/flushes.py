@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 
 # How many connections to flush per iteration: about a tenth of a millisecond of work
 FLUSHED_PER_ITERATION: Final[StepSize] = 8

@@ -10,7 +10,21 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeAlias, cast
 
-from pyetcd.framing.frames import (
+from pyetcd.base.step_size import StepSize
+from pyetcd.http.budget import REQUEST_BYTES, WINDOW_BYTES, Account
+from pyetcd.http.http2_request import RequestStream
+from pyetcd.http.http2_settings import (
+    CONNECTION_WINDOW,
+    GREETING,
+    MAX_STREAMS,
+    apply_settings,
+)
+from pyetcd.http.lingering import linger
+from pyetcd.http.outbox import DELIVERED, ENDING, OPEN, UNREAD_SECONDS
+from pyetcd.http.pipeline import Shared
+from pyetcd.http.protocol import Connections
+from pyetcd.http.streams import Http2Stream, Streams, peer_address
+from pyetcd.protocol.framing.frames import (
     ACK,
     COMPRESSION_ERROR,
     CONNECTION,
@@ -43,21 +57,7 @@ from pyetcd.framing.frames import (
     number,
     without_padding,
 )
-from pyetcd.framing.hpack import Field, HeaderError
-from pyetcd.http.budget import REQUEST_BYTES, WINDOW_BYTES, Account
-from pyetcd.http.http2_request import RequestStream
-from pyetcd.http.http2_settings import (
-    CONNECTION_WINDOW,
-    GREETING,
-    MAX_STREAMS,
-    apply_settings,
-)
-from pyetcd.http.lingering import linger
-from pyetcd.http.outbox import DELIVERED, ENDING, OPEN, UNREAD_SECONDS
-from pyetcd.http.pipeline import Shared
-from pyetcd.http.protocol import Connections
-from pyetcd.http.streams import Http2Stream, Streams, peer_address
-from pyetcd.step_size import StepSize
+from pyetcd.protocol.framing.hpack import Field, HeaderError
 
 # Creates the stream for a new request, or returns None to leave it to the HTTP/1.1 handlers.
 OpenStream: TypeAlias = Callable[[Streams, bytes, dict[bytes, bytes]], Http2Stream | None]

@@ -2,8 +2,6 @@
 
 from collections.abc import Callable
 
-from pyetcd.framing.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame, number
-from pyetcd.framing.hpack import TIMEOUT
 from pyetcd.http import request_head
 from pyetcd.http.budget import LARGE_BYTES
 from pyetcd.http.outbox import FOREVER
@@ -18,6 +16,8 @@ from pyetcd.http.response import (
     unframed,
 )
 from pyetcd.http.streams import Http2Stream, Streams
+from pyetcd.protocol.framing.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame, number
+from pyetcd.protocol.framing.hpack import TIMEOUT
 
 # Headers that are translated into the request line and the Host header
 _TRANSLATED = frozenset((b":method", b":scheme", b":authority", b":path", b"host"))

@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from pyetcd.framing.frames import (
+from pyetcd.http.streams import STREAM_WINDOW, Streams
+from pyetcd.protocol.framing.frames import (
     ACK,
     CONNECTION,
     DEFAULT_WINDOW,
@@ -21,8 +22,7 @@ from pyetcd.framing.frames import (
     invalid,
     number,
 )
-from pyetcd.framing.hpack import HEADER_BYTES
-from pyetcd.http.streams import STREAM_WINDOW, Streams
+from pyetcd.protocol.framing.hpack import HEADER_BYTES
 
 # How much unread data a client may send on the whole connection
 CONNECTION_WINDOW: Final = 16 << 20

@@ -7,9 +7,9 @@ import json
 import re
 from typing import Final, NoReturn
 
-from pyetcd.errors import go_json
 from pyetcd.http.request import Request
 from pyetcd.http.response import JSON_HEAD
+from pyetcd.protocol.v2_errors import go_json
 
 # The maximum size of a JSON body, kept low because parsing it can take 100 times as much memory
 MAX_BYTES: Final = 64 << 10

@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TypeAlias, cast
 
+from pyetcd.base.system.socket_options import detect_lost_peer, try_options
 from pyetcd.http.budget import ConnectionBudget
 from pyetcd.http.departures import Departures
 from pyetcd.http.flushes import Flushes
@@ -21,7 +22,6 @@ from pyetcd.http.pipeline import Handler, Limits, Shared
 from pyetcd.http.protocol import Connection, Connections
 from pyetcd.http.response import date_line
 from pyetcd.http.tls_port import TlsPort
-from pyetcd.system.socket_options import detect_lost_peer, try_options
 from raft.transport import addresses
 
 # The accept queue length, sized for a thousand watchers reconnecting at once after a restart

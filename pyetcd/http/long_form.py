@@ -3,6 +3,8 @@
 from collections.abc import Generator, Iterator
 from typing import Final
 
+from pyetcd.base.scheduler import Work
+from pyetcd.base.step_size import StepSize
 from pyetcd.http.form import (
     BadEscape,
     Fields,
@@ -15,8 +17,6 @@ from pyetcd.http.form import (
 )
 from pyetcd.http.pipeline import Handler
 from pyetcd.http.request import Request
-from pyetcd.scheduler import Work
-from pyetcd.step_size import StepSize
 
 # The body size above which a form is decoded in steps
 _LONG_BYTES: Final[StepSize] = 1 << 20

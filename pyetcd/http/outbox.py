@@ -14,9 +14,9 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from pyetcd.framing.header_memory import SharedCharge
 from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, Account
 from pyetcd.http.uploads import Upload
+from pyetcd.protocol.framing.header_memory import SharedCharge
 
 # The backlog at which a stream fails. Only producers that cannot pause, like v2 watches, reach it.
 # It lets a client catch up after a burst of about ten writes of the maximum size.

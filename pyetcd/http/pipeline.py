@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
-from pyetcd.certificates.tls import certificate_serial, common_name
+from pyetcd.base.certificates.tls import certificate_serial, common_name
 from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, LARGE_BYTES, Account, ConnectionBudget
 from pyetcd.http.departures import Departures
 from pyetcd.http.flushes import Flushes

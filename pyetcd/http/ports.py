@@ -5,9 +5,9 @@ from contextlib import ExitStack
 from socket import socket
 from typing import NamedTuple
 
-from pyetcd.certificates.tls import Certificates
+from pyetcd.base.certificates.tls import Certificates
+from pyetcd.base.parsers.urls import Urls, address, is_secure
 from pyetcd.http.listener import Listener, bind
-from pyetcd.parsers.urls import Urls, address, is_secure
 from raft.transport.addresses import is_path
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol, cast
 
-from pyetcd.framing.header_memory import HEADER_FIELD_BYTES
+from pyetcd.base.step_size import StepSize
 from pyetcd.http import request_head as head
 from pyetcd.http.body import Body, ChunkedBody
 from pyetcd.http.budget import LARGE_BYTES, REQUEST_BYTES, ConnectionBudget
@@ -19,7 +19,7 @@ from pyetcd.http.pipeline import Pipeline, Shared
 from pyetcd.http.request import Request
 from pyetcd.http.response import TOO_MANY_REQUESTS, refusal
 from pyetcd.http.uploads import Upload, Uploads
-from pyetcd.step_size import StepSize
+from pyetcd.protocol.framing.header_memory import HEADER_FIELD_BYTES
 
 # The number of requests that one connection may start per event-loop iteration. Without this limit,
 # a single read containing thousands of requests would stall other clients.

@@ -1,7 +1,7 @@
 """Queues large responses, so that none of them has to be refused for lack of memory."""
 
+from pyetcd.base.scheduler import Recipient
 from pyetcd.http.budget import WINDOW_BYTES, Account
-from pyetcd.scheduler import Recipient
 
 
 class Reservation:

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
+from pyetcd.base.system.real_time import gmtime, strftime
 from pyetcd.http.budget import WINDOW_BYTES, Account
 from pyetcd.http.outbox import OPEN, Outbox
-from pyetcd.system.real_time import gmtime, strftime
 
 # The reason phrases of Go's net/http.
 REASONS: Mapping[int, bytes] = {

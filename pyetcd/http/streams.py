@@ -12,8 +12,14 @@ from typing import Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
-from pyetcd.certificates.tls import certificate_serial, common_name
-from pyetcd.framing.frames import (
+from pyetcd.base.certificates.tls import certificate_serial, common_name
+from pyetcd.base.step_size import StepSize
+from pyetcd.http.budget import LARGE_BYTES, Account
+from pyetcd.http.flushes import Flushes
+from pyetcd.http.outbox import ABORTED, OPEN, Outbox
+from pyetcd.http.request import FORWARDING_HEADERS
+from pyetcd.http.uploads import Upload, Uploads
+from pyetcd.protocol.framing.frames import (
     DATA,
     DEFAULT_WINDOW,
     END_STREAM,
@@ -30,13 +36,7 @@ from pyetcd.framing.frames import (
     header_frames,
     number,
 )
-from pyetcd.framing.hpack import Decoder, Encoder, Field
-from pyetcd.http.budget import LARGE_BYTES, Account
-from pyetcd.http.flushes import Flushes
-from pyetcd.http.outbox import ABORTED, OPEN, Outbox
-from pyetcd.http.request import FORWARDING_HEADERS
-from pyetcd.http.uploads import Upload, Uploads
-from pyetcd.step_size import StepSize
+from pyetcd.protocol.framing.hpack import Decoder, Encoder, Field
 from raft.transport.addresses import address_text, host_of
 
 # How much a client may send on a new stream, and so what a queued upload holds per wait. The window

@@ -16,10 +16,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
 
-from pyetcd.certificates.connections import remote_address
-from pyetcd.certificates.files import AddressCheck
-from pyetcd.certificates.peer_addresses import PeerAddresses
-from pyetcd.certificates.tls import Certificates
+from pyetcd.base.certificates.connections import remote_address
+from pyetcd.base.certificates.files import AddressCheck
+from pyetcd.base.certificates.peer_addresses import PeerAddresses
+from pyetcd.base.certificates.tls import Certificates
 from raft.transport.addresses import address_text
 from raft.transport.network import BACKLOG, Tcp
 from raft.transport.open_tls import report_open

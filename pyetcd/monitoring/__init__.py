@@ -12,5 +12,6 @@ and `full_disks.py` tells whether full disks have stopped writes. `shared_rounds
 requests to other members. `disk_probes.py` tests idle disks. `rollback.py` reports whether the
 cluster can roll back.
 
-This package depends on `pyetcd.server` and `pyetcd.http`. The routes are in `pyetcd/pages.py`.
+This package depends on `pyetcd.server` and `pyetcd.http`. The routes are in
+`pyetcd/member/pages.py`.
 """

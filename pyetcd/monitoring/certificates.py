@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pyetcd.certificates.tls import Certificates
+from pyetcd.base.certificates.tls import Certificates
 from pyetcd.monitoring.metric import Metric, gauges
 
 

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from pyetcd.base.parsers.urls import Urls
 from pyetcd.http import JSON_HEAD, Request, error
 from pyetcd.monitoring.disk_probes import after_probe
 from pyetcd.monitoring.links import BrokenLink
@@ -21,7 +22,6 @@ from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report, Reporter
 from pyetcd.monitoring.shared_rounds import SharedRounds
 from pyetcd.monitoring.verdict import judge
-from pyetcd.parsers.urls import Urls
 from pyetcd.server.cluster.membership import Member
 from pyetcd.server.cluster.peer_pages import Get, Unreachable, probe_seconds
 from pyetcd.server.server import MemberServer

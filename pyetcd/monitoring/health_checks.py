@@ -10,10 +10,10 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from typing import Final, TypeAlias
 
-from pyetcd.errors import EtcdError, RaftInternal
 from pyetcd.http import TEXT_PLAIN, Fields, FormError, Request, error, read_form
 from pyetcd.monitoring.disk_probes import wait_for_disk
 from pyetcd.monitoring.metric import Metric, counter, counters, gauges
+from pyetcd.protocol.v2_errors import EtcdError, RaftInternal
 from pyetcd.server import serving
 from pyetcd.server.server import MemberServer
 from raft import STALL_SECONDS

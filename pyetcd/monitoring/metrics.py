@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from pyetcd.base.system.process import descriptor_limit, memory_limit
 from pyetcd.monitoring.metric import (
     Histogram,
     Metric,
@@ -23,7 +24,6 @@ from pyetcd.monitoring.metric import (
     histogram,
 )
 from pyetcd.server.server import MemberServer
-from pyetcd.system.process import descriptor_limit, memory_limit
 
 _OPEN_FILES: Final = "/dev/fd"
 # Traffic counters for the process's network namespace

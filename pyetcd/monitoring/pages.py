@@ -7,13 +7,13 @@ import json
 import sys
 from datetime import UTC, datetime
 
-from pyetcd.errors import go_escapes
+from pyetcd.base.parsers.redaction import redacted_command_line
+from pyetcd.base.system.process import descriptor_limit
 from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Request
-from pyetcd.parsers.redaction import redacted_command_line
+from pyetcd.protocol.v2_errors import go_escapes
 from pyetcd.server.cluster.cluster_version import cluster_version
 from pyetcd.server.cluster.peer_pages import ROOT_PASSWORD_HEADER
 from pyetcd.server.server import MemberServer
-from pyetcd.system.process import descriptor_limit
 from pyetcd.version import ETCD_VERSION
 
 

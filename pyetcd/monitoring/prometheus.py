@@ -6,9 +6,9 @@ from importlib import import_module
 from threading import Thread
 from typing import Final
 
+from pyetcd.base.scheduler import CallLater
 from pyetcd.http import Request
 from pyetcd.monitoring.metric import Collect, Metric, counters, gauge
-from pyetcd.scheduler import CallLater
 
 # The module that renders the page, imported lazily to save a tenth of the startup time
 _WRITER: Final = "pyetcd.monitoring.exposition"

@@ -6,12 +6,12 @@ from collections.abc import Callable, Collection
 from dataclasses import asdict, dataclass, field, fields
 from typing import Final, TypeAlias
 
+from pyetcd.base.system.memory import anonymous_memory
 from pyetcd.monitoring.metric import Collect, Metric
 from pyetcd.monitoring.tolerance import observe_members
 from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
 from pyetcd.server.serving import BEHIND, FAILED, NO_LEADER, NO_PROGRESS, NOT_READY, REPORT
-from pyetcd.system.memory import anonymous_memory
 from pyetcd.version import VERSION
 from raft import STALL_SECONDS
 

@@ -9,8 +9,8 @@ import re
 from functools import partial
 from typing import Final
 
-from pyetcd.errors import EtcdError, RaftInternal
 from pyetcd.http import JSON_HEAD, Request
+from pyetcd.protocol.v2_errors import EtcdError, RaftInternal
 from pyetcd.server.server import MemberServer
 from pyetcd.version import PREVIOUS_COMMAND_VERSION, PREVIOUS_RELEASE, VERSION, major_minor
 

@@ -6,11 +6,11 @@ The web UI and `pyetcdctl health` both display the resulting verdict, so they al
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from pyetcd.base.parsers.sizes import size_text
 from pyetcd.monitoring.links import BrokenLink
 from pyetcd.monitoring.quorum import Observed, Quorum, assess
 from pyetcd.monitoring.report import Report
 from pyetcd.monitoring.tolerance import is_quorum
-from pyetcd.parsers.sizes import size_text
 from raft import STALL_SECONDS
 
 HEALTHY: Final = "healthy"

@@ -5,7 +5,8 @@ availability, and `forwarding.py` sends one request to one member. `cluster_file
 members' addresses so that a restart needs no discovery. `tunnels.py` relays gRPC connections, and
 `commands.py` runs etcd 3's proxies, `gateway` and `grpc-proxy`.
 
-The package uses `pyetcd.http` to serve its own port and `pyetcd.bootstrap` to find the members.
+The package uses `pyetcd.http` to serve its own port and `pyetcd.member.bootstrap` to find the
+members. `discovery/` is the discovery service for new clusters.
 """
 
 from pyetcd.proxy.proxy import Proxy

@@ -10,9 +10,9 @@ import json
 from pathlib import Path
 from typing import Final
 
-from pyetcd.bootstrap import BootstrapError
-from pyetcd.parsers.urls import Urls, parse_urls
-from pyetcd.system.files import create_private, flush_file
+from pyetcd.base.parsers.urls import Urls, parse_urls
+from pyetcd.base.system.files import create_private, flush_file
+from pyetcd.member.bootstrap import BootstrapError
 
 DIRECTORY: Final = "proxy"
 _FILE: Final = "cluster"

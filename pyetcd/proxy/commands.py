@@ -7,14 +7,14 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
-from pyetcd.certificates.tls import Certificates
+from pyetcd.base.certificates.tls import Certificates
+from pyetcd.base.parsers.urls import Urls, address, is_secure
 from pyetcd.client import AsyncClient, ClientError
 from pyetcd.client.errors import BadSetting
 from pyetcd.client.v2 import discover
 from pyetcd.config.proxies import Discovery, GatewayConfig, GrpcProxyConfig
 from pyetcd.http import ListenError, bind
 from pyetcd.http.ports import bind_urls
-from pyetcd.parsers.urls import Urls, address, is_secure
 from pyetcd.proxy.endpoints import Endpoint, ListedEndpoints
 from pyetcd.proxy.forwarding import TimeLimits
 from pyetcd.proxy.proxy import Proxy

@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final, TypeAlias
 
-from pyetcd.bootstrap.remote import Network, first_cluster
-from pyetcd.parsers.urls import UrlError, Urls, parse_urls
+from pyetcd.base.parsers.urls import UrlError, Urls, parse_urls
+from pyetcd.base.system.logs import NOTICE
+from pyetcd.member.bootstrap.remote import Network, first_cluster
 from pyetcd.proxy.cluster_file import ClusterFile
-from pyetcd.system.logs import NOTICE
 
 log = logging.getLogger(__name__)
 

@@ -23,11 +23,11 @@ from aiohttp.connector import Connection
 from aiohttp.http import HttpProcessingError
 from yarl import URL
 
-from pyetcd.certificates.clients import context_for
+from pyetcd.base.certificates.clients import context_for
+from pyetcd.base.parsers.urls import with_plain_zone
+from pyetcd.base.step_size import StepSize
 from pyetcd.http import SAFE_METHODS, Request
 from pyetcd.http.response import BODYLESS
-from pyetcd.parsers.urls import with_plain_zone
-from pyetcd.step_size import StepSize
 from raft.transport.open_tls import report_open
 
 # Hop-by-hop headers, as defined by RFC 9110 7.6.1 and etcd 2.3.8.

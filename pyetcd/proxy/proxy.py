@@ -17,17 +17,17 @@ from contextlib import ExitStack, closing
 from functools import partial
 from typing import Final
 
-from pyetcd.bootstrap import find_peer_urls, real_network
-from pyetcd.bootstrap.legacy_ports import without_busy_legacy_ports
-from pyetcd.certificates.tls import Certificates
+from pyetcd.base.certificates.tls import Certificates
+from pyetcd.base.parsers.urls import Urls, address, is_secure
 from pyetcd.config import Config
 from pyetcd.http import PROXY_HEADER, SAFE_METHODS, Listener, Request, Route, Router, cors
 from pyetcd.http.json_body import answer_message
 from pyetcd.http.ports import Port, bind_urls, serve
 from pyetcd.http.response import JSON_HEAD
+from pyetcd.member.bootstrap import find_peer_urls, real_network
+from pyetcd.member.bootstrap.legacy_ports import without_busy_legacy_ports
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.monitoring.prometheus import MetricsPage
-from pyetcd.parsers.urls import Urls, address, is_secure
 from pyetcd.proxy import metrics
 from pyetcd.proxy.cluster_file import ClusterFile
 from pyetcd.proxy.endpoints import Endpoint, Endpoints, MemberEndpoints

@@ -11,10 +11,10 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing
 from typing import Final, TypeAlias
 
-from pyetcd.certificates.contexts import TlsError
+from pyetcd.base.certificates.contexts import TlsError
+from pyetcd.base.step_size import StepSize
+from pyetcd.base.system.socket_options import detect_lost_peer
 from pyetcd.proxy.endpoints import Endpoint, Endpoints
-from pyetcd.step_size import StepSize
-from pyetcd.system.socket_options import detect_lost_peer
 
 log = logging.getLogger(__name__)
 

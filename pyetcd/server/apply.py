@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 
 import msgpack
 
-from pyetcd.scheduler import SLICE_SECONDS, Steps, finish
+from pyetcd.base.scheduler import SLICE_SECONDS, Steps, finish
 from pyetcd.server.branches.ancestry import FORCED, Ancestry, capture_ancestry, take_ancestry
 from pyetcd.server.branches.revision_floor import (
     MAX_FLOOR,

@@ -26,7 +26,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeAlias, get_args, get_or
 
 import msgpack
 
-from pyetcd.parsers.urls import Urls
+from pyetcd.base.parsers.urls import Urls
 from pyetcd.server.declarations import ANY_ALARM, NOSPACE, CommandRow
 from raft import ADD_LEARNER, ADD_VOTER, REMOVE, Change, ConfigChange
 
@@ -146,7 +146,7 @@ class RaiseRevisions(NamedTuple):
     """Raise the revisions of a restored or forced cluster, and compact its history.
 
     This command is exempt from command versions, because it does not stay in the log; see
-    `pyetcd/bootstrap/branch_start.py`.
+    `pyetcd/member/bootstrap/branch_start.py`.
     """
 
     # The fields of a `Bump`; see `revision_floor.py`

@@ -12,13 +12,13 @@ proposes `Sync` at least that often while any key has a TTL.
 import asyncio
 from typing import Final
 
-from pyetcd.errors import EtcdError
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import Sync
 from pyetcd.server.interfaces import RaftNode
 from pyetcd.server.requests.proposals import Pending
 from pyetcd.server.requests.waiters import Result
-from pyetcd.step_size import StepSize
 
 CHECK_SECONDS: Final = 0.25
 IDLE_SECONDS: Final = 5.0

@@ -11,13 +11,13 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from pyetcd.base.system.memory import anonymous_memory, keep_large_buffers, release_free_memory
 from pyetcd.config import Config
 from pyetcd.http.budget import ConnectionBudget
 from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.server.memory.initial_size import InitialSize
 from pyetcd.server.memory.plan import choose_plan, plan_for
 from pyetcd.server.server import MemberServer
-from pyetcd.system.memory import anonymous_memory, keep_large_buffers, release_free_memory
 
 log = logging.getLogger(__name__)
 

@@ -8,8 +8,8 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 
-from pyetcd.errors import RaftInternal
-from pyetcd.scheduler import Client
+from pyetcd.base.scheduler import Client
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.commands import Command
 from pyetcd.server.requests.waiters import Done, Result
 from pyetcd.server.server import MemberServer

@@ -11,10 +11,11 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, TypeAlias
 
+from pyetcd.base.parsers.urls import Urls, without_credentials
+from pyetcd.base.scheduler import Client, Scheduler
+from pyetcd.base.system import real_time as time
 from pyetcd.config import AUTO, Config
-from pyetcd.errors import EtcdError, RaftInternal
-from pyetcd.parsers.urls import Urls, without_credentials
-from pyetcd.scheduler import Client, Scheduler
+from pyetcd.protocol.v2_errors import EtcdError, RaftInternal
 from pyetcd.server import serving
 from pyetcd.server.apply import ApiState, Applier
 from pyetcd.server.cluster.membership import (
@@ -61,7 +62,6 @@ from pyetcd.server.startup.first_election import FirstElection
 from pyetcd.server.startup.readiness import Readiness
 from pyetcd.server.startup.replacement import Replacements, request_promotion
 from pyetcd.server.traffic import Traffic
-from pyetcd.system import real_time as time
 from pyetcd.version import STORAGE_VERSION
 from raft import (
     NO_ROOM,

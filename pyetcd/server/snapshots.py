@@ -5,10 +5,10 @@
 
 from typing import Final
 
+from pyetcd.base.step_size import StepSize
 from pyetcd.server.apply import Applier
 from pyetcd.server.interfaces import RaftNode
 from pyetcd.server.memory.budget import StateBudget
-from pyetcd.step_size import StepSize
 from raft import SnapshotPolicy
 
 # Before the next snapshot, the log must grow by this fraction of the last snapshot's size. This

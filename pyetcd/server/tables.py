@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 
 # The number of rows per step, which is about 1 ms of work
 _ROWS_AT_ONCE: Final[StepSize] = 1000

@@ -9,7 +9,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from typing import Final
 
-from pyetcd.system import real_time as time
+from pyetcd.base.system import real_time as time
 from raft import Append, Durations, Envelope, Transport
 
 # How many recent messages a rate is computed from, as in etcd

@@ -10,7 +10,7 @@
 `pyetcd.pytest_plugin` provides pytest fixtures. See docs/testing.md for examples.
 """
 
-import pyetcd.system.installation  # noqa: F401 (checks it)
+import pyetcd.base.system.installation  # noqa: F401 (checks it)
 from pyetcd.testing.cluster import Cluster
 from pyetcd.testing.link import ClientLink
 from pyetcd.testing.next_write import Fault

@@ -5,7 +5,7 @@ from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from pyetcd.certificates.clients import client_context
+from pyetcd.base.certificates.clients import client_context
 
 
 class Authority:

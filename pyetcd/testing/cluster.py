@@ -7,7 +7,7 @@ from random import Random
 from typing import Final
 from unittest import SkipTest
 
-from pyetcd.system import real_time as time
+from pyetcd.base.system import real_time as time
 from pyetcd.testing.certificates import certificates
 from pyetcd.testing.executable import Executable
 from pyetcd.testing.in_process import InProcess

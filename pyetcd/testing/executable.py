@@ -12,7 +12,7 @@ from tempfile import mkdtemp
 from typing import Final
 from unittest import SkipTest
 
-from pyetcd.system import real_time as time
+from pyetcd.base.system import real_time as time
 from pyetcd.testing import gateway
 from pyetcd.testing.network import Port, client_flags
 from pyetcd.testing.next_write import NextWrite

@@ -9,15 +9,15 @@ from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import replace
 from typing import Any, Final
 
+from pyetcd.base.step_size import StepSize
 from pyetcd.config import IN_MEMORY, Config, parse
 from pyetcd.embed import _with_absolute_paths
-from pyetcd.errors import EtcdError
 from pyetcd.member import Environment, RunningMember
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.server.apply import ApiState
 from pyetcd.server.commands import Command, Sync, encode
 from pyetcd.server.expiry import SYNC_LIMIT
 from pyetcd.server.requests.waiters import Result
-from pyetcd.step_size import StepSize
 from pyetcd.testing import gateway
 from pyetcd.testing.lease_holders import LeaseHolders
 from pyetcd.testing.network import Clock, Network, Port, client_flags, wall_clock

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from random import SystemRandom
 from typing import Final
 
-from pyetcd.system import real_time as time
+from pyetcd.base.system import real_time as time
 from raft import Envelope, Transport
 from raft.transport.addresses import address_text
 

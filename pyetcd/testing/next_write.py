@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast, get_args
 
-from pyetcd.v3.errors import RESOURCE_EXHAUSTED, TIMED_OUT, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.parts import release_pins
-from pyetcd.v3.messages.rpc import RequestOp
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.parts import release_pins
+from pyetcd.protocol.messages.rpc import RequestOp
+from pyetcd.protocol.v3_errors import RESOURCE_EXHAUSTED, TIMED_OUT, V3Error
 from pyetcd.v3.transport.call import Call, Methods, UnaryMethod
 
 Fault: TypeAlias = Literal["lost", "refused", "late"]

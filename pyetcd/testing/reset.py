@@ -4,7 +4,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from pyetcd.scheduler import Steps, finish
+from pyetcd.base.scheduler import Steps, finish
 from pyetcd.server.apply import ApiState
 from pyetcd.server.commands import Command, declare
 from pyetcd.server.declarations import NO_ALARM, CommandRow

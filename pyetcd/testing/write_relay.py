@@ -8,15 +8,15 @@ from asyncio import StreamReader, TaskGroup
 from collections.abc import Coroutine, Iterable
 from typing import Any, Final, NamedTuple
 
-from pyetcd.framing import frames
-from pyetcd.framing.hpack import Decoder, Encoder, Field
 from pyetcd.http.request_head import Headers, read_header
+from pyetcd.protocol.framing import frames
+from pyetcd.protocol.framing.hpack import Decoder, Encoder, Field
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.message import PREFIX_BYTES
+from pyetcd.protocol.messages.services import SERVICES
+from pyetcd.protocol.v3_errors import RESOURCE_EXHAUSTED, TIMED_OUT
 from pyetcd.testing.next_write import WRITES, NextWrite, Plan
 from pyetcd.testing.relay import Link, Relay, read, write
-from pyetcd.v3.errors import RESOURCE_EXHAUSTED, TIMED_OUT
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.message import PREFIX_BYTES
-from pyetcd.v3.messages.services import SERVICES
 
 _HEAD_END: Final = b"\r\n\r\n"
 _REFUSAL: Final = (

@@ -10,10 +10,10 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from pyetcd.base.system import real_time as time
 from pyetcd.http import Request, StreamedResponse, chunk, error
 from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
-from pyetcd.system import real_time as time
 from pyetcd.version import VERSION
 from raft import Durations, Envelope, Leadership, PreVoteResponse, VoteResponse
 

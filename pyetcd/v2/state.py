@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import msgpack
 
-from pyetcd.errors import EtcdError
-from pyetcd.scheduler import Steps
+from pyetcd.base.scheduler import Steps
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.server.commands import BadCommand, declare
 from pyetcd.server.declarations import NO_ALARM, NOSPACE, CommandRow
 from pyetcd.server.memory.readers import Pin

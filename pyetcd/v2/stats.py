@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from pyetcd.errors import go_json
-from pyetcd.parsers.go_duration import to_text
+from pyetcd.base.parsers.go_duration import to_text
+from pyetcd.protocol.v2_errors import go_json
 from pyetcd.server.server import MemberServer
 from pyetcd.server.traffic import Latency, Traffic
 from pyetcd.v2.store.go_json import time_text

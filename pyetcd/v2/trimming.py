@@ -9,11 +9,11 @@ On each member, the unused budget also caps the old nodes that slow clients may 
 
 import logging
 
+from pyetcd.base.system.throttled_log import ThrottledLog
 from pyetcd.server.commands import SetVersion
 from pyetcd.server.memory.budget import excess
 from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
-from pyetcd.system.throttled_log import ThrottledLog
 from pyetcd.v2.store import Store
 
 log = logging.getLogger(__name__)

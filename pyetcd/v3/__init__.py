@@ -13,10 +13,7 @@
     transport/       gRPC over HTTP/2, and the JSON gateway over HTTP/1.1
     machine/         the replicated state machine, which applies commands on every member
     store/           the keys and leases
-    errors.py        etcd's errors and their gRPC status codes
-    messages/        one class for each message, generated from `proto`
-    proto/           etcd's definitions of messages, methods and HTTP paths
 
-Everything in `machine`, `store` and `messages` must be deterministic, and the linters enforce that
+Everything in `machine` and `store` must be deterministic, and the linters enforce that
 for each file in these folders. Begin with `methods.py` and `services/kv.py`.
 """

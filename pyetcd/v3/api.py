@@ -6,12 +6,12 @@ from typing import Final
 
 from pyetcd.audit.applied import record_applied
 from pyetcd.audit.log import AuditLog
-from pyetcd.authentication.passwords import Passwords
+from pyetcd.base.passwords import Passwords
+from pyetcd.base.system.real_time import perf_counter
 from pyetcd.config import Config
 from pyetcd.http import Request
 from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
-from pyetcd.system.real_time import perf_counter
 from pyetcd.v3.audit_targets import APPLIED, targets_of
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.leader_clock import LeaderClock

@@ -9,13 +9,13 @@ from typing import Any, Final
 
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import Target
-from pyetcd.parsers.urls import without_credentials
+from pyetcd.base.parsers.urls import without_credentials
+from pyetcd.protocol.messages import auth_service as auth
+from pyetcd.protocol.messages import browse, cluster, election, lease, lock, maintenance, rpc
+from pyetcd.protocol.messages.auth import Type
+from pyetcd.protocol.messages.candidates import CandidatesRequest
+from pyetcd.protocol.messages.history import RevertRequest
 from pyetcd.v3.machine import commands
-from pyetcd.v3.messages import auth_service as auth
-from pyetcd.v3.messages import browse, cluster, election, lease, lock, maintenance, rpc
-from pyetcd.v3.messages.auth import Type
-from pyetcd.v3.messages.candidates import CandidatesRequest
-from pyetcd.v3.messages.history import RevertRequest
 
 # The commands that each member records when it applies them
 APPLIED: Final = {

@@ -17,13 +17,13 @@ import logging
 from functools import partial
 from typing import Final
 
+from pyetcd.base.scheduler import Work
+from pyetcd.base.step_size import StepSize
+from pyetcd.base.system.throttled_log import ThrottledLog
 from pyetcd.config import Config
-from pyetcd.scheduler import Work
 from pyetcd.server.memory.budget import UNLIMITED, excess
 from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
-from pyetcd.step_size import StepSize
-from pyetcd.system.throttled_log import ThrottledLog
 from pyetcd.v3.machine.commands import AUTOMATIC, Compact
 from pyetcd.v3.machine.state import V3State
 

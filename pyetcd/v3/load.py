@@ -8,8 +8,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from pyetcd.scheduler import CallLater
-from pyetcd.v3.messages.rpc import TxnRequest, WatchRequest
+from pyetcd.base.scheduler import CallLater
+from pyetcd.protocol.messages.rpc import TxnRequest, WatchRequest
 from pyetcd.v3.transport.call import Call
 from pyetcd.v3.transport.sampler import Sampler
 

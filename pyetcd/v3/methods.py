@@ -13,6 +13,10 @@ on it. Writes are checked again when they are applied.
 from typing import Final
 
 from pyetcd.audit.classes import Audit
+from pyetcd.protocol.messages import browse, history, key_file, maintenance, rpc
+from pyetcd.protocol.messages.candidates import CandidatesRequest, CandidatesResponse
+from pyetcd.protocol.messages.slow_requests import SlowRequestsRequest, SlowRequestsResponse
+from pyetcd.protocol.messages.top import TopRequest, TopResponse
 from pyetcd.v3.machine.permissions import (
     any_certificate,
     any_user,
@@ -29,10 +33,6 @@ from pyetcd.v3.machine.permissions import (
     may_txn,
     root_only,
 )
-from pyetcd.v3.messages import browse, history, key_file, maintenance, rpc
-from pyetcd.v3.messages.candidates import CandidatesRequest, CandidatesResponse
-from pyetcd.v3.messages.slow_requests import SlowRequestsRequest, SlowRequestsResponse
-from pyetcd.v3.messages.top import TopRequest, TopResponse
 from pyetcd.v3.row import (
     Effect,
     Json,

@@ -17,15 +17,15 @@ from pyetcd.monitoring.metric import (
     gauges,
     histogram,
 )
+from pyetcd.protocol.messages import Method
+from pyetcd.protocol.messages.services import SERVICES
+from pyetcd.protocol.v3_errors import OK
 from pyetcd.server.cluster.cluster_version import cluster_version
 from pyetcd.server.commands import Command, Publish, SetVersion
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.errors import OK
 from pyetcd.v3.machine import commands
 from pyetcd.v3.machine.compaction_times import CompactionTimes
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages import Method
-from pyetcd.v3.messages.services import SERVICES
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.counts import CallCounts

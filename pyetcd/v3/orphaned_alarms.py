@@ -5,10 +5,10 @@ The alarm says that one member's data is suspect, which no longer matters once t
 
 from typing import Final
 
+from pyetcd.protocol.messages.maintenance import AlarmType
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.commands import SetAlarm
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages.maintenance import AlarmType
 
 CHECK_SECONDS: Final = 1.0
 

@@ -5,15 +5,15 @@ from enum import Enum
 from typing import Any, NamedTuple
 
 from pyetcd.audit.classes import Audit
+from pyetcd.protocol.messages import Message, Method
+from pyetcd.protocol.messages.services import SERVICES
 from pyetcd.v3.machine.permissions import Rule
-from pyetcd.v3.messages import Message, Method
-from pyetcd.v3.messages.services import SERVICES
 
 _DEFINED = {method.name: method for method in SERVICES.values()}
 
 
 class Proto(Enum):
-    """Marks a method whose messages and paths are defined in `pyetcd/v3/proto`."""
+    """Marks a method whose messages and paths are defined in `pyetcd/protocol/proto`."""
 
     PROTO = 1
 
@@ -118,7 +118,9 @@ def by_name(*rows: Row) -> dict[str, Row]:
     table = {row.name: row for row in rows}
     defined = {row.name for row in rows if row.messages is Proto.PROTO}
     if wrong := defined ^ _DEFINED.keys():
-        raise ValueError(f"{sorted(wrong)} must be in both pyetcd/v3/proto and the method table")
+        raise ValueError(
+            f"{sorted(wrong)} must be in both pyetcd/protocol/proto and the method table"
+        )
     if len(table) < len(rows):
         raise ValueError("two rows of the method table have the same name")
     return table

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 from urllib.request import urlopen
 
-from pyetcd.v3.messages.rpc import PutRequest
+from pyetcd.protocol.messages.rpc import PutRequest
 from scripts.bench import v3
 from scripts.bench.http2 import Calls, framed, headers
 from scripts.bench.load import run, run_part

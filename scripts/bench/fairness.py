@@ -25,12 +25,11 @@ from urllib.parse import urlsplit
 
 import grpc
 
-from pyetcd.testing.certificates import certificates
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.auth import Permission, Type
-from pyetcd.v3.messages.election import LeaderRequest
-from pyetcd.v3.messages.maintenance import SnapshotRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.election import LeaderRequest
+from pyetcd.protocol.messages.maintenance import SnapshotRequest
+from pyetcd.protocol.messages.rpc import (
     Compare,
     CompareTarget,
     DeleteRangeRequest,
@@ -44,7 +43,8 @@ from pyetcd.v3.messages.rpc import (
     WatchProgressRequest,
     WatchRequest,
 )
-from pyetcd.v3.messages.services import SERVICES
+from pyetcd.protocol.messages.services import SERVICES
+from pyetcd.testing.certificates import certificates
 from scripts.bench.options import etcd_program, is_chosen, parse, positive, require_rows
 from scripts.harness.processes import COMMAND, Cluster, Member, free_port
 

@@ -8,9 +8,9 @@ time.
 import sys
 import tracemalloc
 
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.v3.machine.commands import SetClock
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages.rpc import PutRequest
 
 KEYS = 200_000
 SECOND = 10**9

@@ -14,9 +14,9 @@ from typing import Final
 
 import hpack
 
-from pyetcd.framing import frames
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, WatchCreateRequest, WatchRequest
+from pyetcd.protocol.framing import frames
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, WatchCreateRequest, WatchRequest
 from scripts.bench.load import Address, Client, Refused
 
 # The size of the payload, in two parts, the type, the flags, and the number of the stream

@@ -11,8 +11,8 @@ from itertools import chain, repeat
 from typing import Final
 
 from pyetcd.client import tls_context
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import (
     Compare,
     CompareResult,
     CompareTarget,

@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from pyetcd.protocol.messages.maintenance import SnapshotRequest
+from pyetcd.protocol.messages.rpc import CompactionRequest, PutRequest
 from pyetcd.testing.gateway import call
-from pyetcd.v3.messages.maintenance import SnapshotRequest
-from pyetcd.v3.messages.rpc import CompactionRequest, PutRequest
 from scripts.bench import v3
 from scripts.bench.http2 import Calls, Download, framed, headers
 from scripts.bench.load import Refused, run

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchRequest
+from pyetcd.protocol.messages.rpc import WatchCreateRequest, WatchRequest
 from scripts.bench.fairness import END, FIRST, LARGE, Target
 from scripts.bench.members import cpu_seconds, memory_bytes, running_cluster
 from scripts.bench.options import etcd_program, parse, positive

@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 from matplotlib.figure import Figure
 from matplotlib.ticker import EngFormatter
 
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest, WatchCreateRequest
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest, WatchCreateRequest
 from scripts.bench import v3
 from scripts.bench.http2 import Calls, Watches, framed, headers
 from scripts.bench.load import close, run, run_part

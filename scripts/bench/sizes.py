@@ -9,8 +9,8 @@ import math
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.rpc import PutRequest, WatchCreateRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.rpc import PutRequest, WatchCreateRequest
 from scripts.bench import v3
 from scripts.bench.http2 import Calls, Watches, framed, headers
 from scripts.bench.load import close, run, run_part

@@ -5,9 +5,8 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import cycle, islice
 from typing import Any, Final
 
-from pyetcd.testing.gateway import call
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     Compare,
     CompareResult,
@@ -18,6 +17,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     WatchCreateRequest,
 )
+from pyetcd.testing.gateway import call
 from scripts.bench.http2 import TTL_SECONDS, Calls, KeepAlives, Watches, framed, headers
 from scripts.bench.load import Address, run, run_part
 from scripts.bench.members import address, running_cluster

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from pyetcd import cli
-from pyetcd.system.memory import container_limit
+from pyetcd.base.system.memory import container_limit
 
 # Unlike a cgroup, RLIMIT_DATA also counts pages that were never touched, such as thread stacks.
 UNTOUCHED_BYTES = 96 << 20

@@ -18,9 +18,9 @@ from urllib.parse import urlsplit
 import grpc
 import pytest
 
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseGrantResponse
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseGrantResponse
+from pyetcd.protocol.messages.rpc import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
     PutRequest,

@@ -18,8 +18,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages.rpc import CompactionRequest
+from pyetcd.protocol.messages.rpc import CompactionRequest
+from pyetcd.protocol.v3_errors import V3Error
 from scripts.bench.members import memory_bytes
 from scripts.long_run import trends
 from scripts.long_run.cluster import NODES, PREFIX, Cluster

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from pyetcd.v3.messages.kv import Event, EventType, KeyValue
+from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
 
 
 class Version(NamedTuple):

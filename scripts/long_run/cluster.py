@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.client import Client
-from pyetcd.v3.messages.maintenance import StatusRequest
+from pyetcd.protocol.messages.maintenance import StatusRequest
 from raft.sim.clock import Clock
 from scripts.harness.credentials import Credentials
 from scripts.harness.deployment import DeployedMember, Deployment

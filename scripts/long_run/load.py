@@ -11,10 +11,9 @@ from typing import Any, Final, TypeAlias
 
 import grpc
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.rpc import (
     Compare,
     CompareTarget,
     DeleteRangeRequest,
@@ -25,6 +24,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     WatchCreateRequest,
 )
+from pyetcd.protocol.v3_errors import V3Error
 from scripts.long_run.cache import Cache, Version
 from scripts.long_run.cluster import PREFIX
 from scripts.soak.grpc_channel import Channels, GrpcChannel, watch_requests

@@ -13,7 +13,7 @@ from pyetcd.ctl.main import pyetcdctl, pyetcdctl_v2
 from pyetcd.ctl.utl import etcdutl
 from pyetcd.deployment.apply.command import USAGE as APPLY
 from pyetcd.deployment.command import USAGE as INIT
-from pyetcd.discovery.options import DISCOVERY
+from pyetcd.proxy.discovery.options import DISCOVERY
 from pyetcd.testing.command import USAGE as RUN
 from scripts.references import flags
 from scripts.references.markdown import code, prose, sentence, table

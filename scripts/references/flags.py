@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from pyetcd.config.flags import SECTIONS, Flag, Section, Support
 from pyetcd.config.proxies import GATEWAY, GRPC_PROXY
-from pyetcd.discovery.options import DISCOVERY
+from pyetcd.proxy.discovery.options import DISCOVERY
 from scripts.references.markdown import prose, table
 
 # Headings for the sections whose title is a command name

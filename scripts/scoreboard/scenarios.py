@@ -11,9 +11,9 @@ from typing import Any, Final
 
 import grpc
 
-from pyetcd.v3.messages.auth import Permission, Type
-from pyetcd.v3.messages.auth_service import AuthenticateResponse
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.auth_service import AuthenticateResponse
+from pyetcd.protocol.messages.rpc import (
     RangeRequest,
     RangeResponse,
     WatchCreateRequest,

@@ -35,7 +35,7 @@ from itertools import count
 from random import Random
 from typing import Final
 
-from pyetcd.bootstrap import first_entries
+from pyetcd.member.bootstrap import first_entries
 from pyetcd.server.cluster.membership import Member
 from pyetcd.v2.store import Store
 from raft import Entry as LogEntry

@@ -6,11 +6,11 @@ of entries.
 
 from collections import deque
 
+from pyetcd.protocol.messages.rpc import RangeRequest
 from pyetcd.server.apply import Applier
 from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Event
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages.rpc import RangeRequest
 
 # The number of events that the v2 store keeps in its history
 _HISTORY_EVENTS = 1000

@@ -14,13 +14,12 @@ from random import Random
 from typing import Final, cast
 
 import raft
-from pyetcd import bootstrap
-from pyetcd.bootstrap.remote import ask_member, http_get
-from pyetcd.certificates.clients import system_context
+from pyetcd.base.certificates.clients import system_context
 from pyetcd.config import parse
 from pyetcd.config.security import IN_MEMORY
-from pyetcd.member import Environment, RunningMember
-from pyetcd.repairing_member import RepairingMember
+from pyetcd.member import Environment, RunningMember, bootstrap
+from pyetcd.member.bootstrap.remote import ask_member, http_get
+from pyetcd.member.repairing_member import RepairingMember
 from pyetcd.server.apply import ApiState
 from pyetcd.server.server import MemberServer
 from pyetcd.v2.state import V2State

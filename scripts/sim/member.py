@@ -12,7 +12,7 @@ from functools import partial
 from itertools import accumulate, count
 from typing import Final, Protocol, cast
 
-from pyetcd.authentication.passwords import Requester
+from pyetcd.base.passwords import Requester
 from pyetcd.config import AUTO, Config, parse
 from pyetcd.http import Listener, Router
 from pyetcd.server.cluster.membership import Member, Membership

@@ -11,10 +11,10 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from pyetcd.errors import EtcdError
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report, Reporter
 from pyetcd.monitoring.verdict import HEALTHY, Verdict, judge
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.server.commands import SetVersion
 from pyetcd.version import STORAGE_VERSION
 from raft.sim import MILLISECOND, SECOND, SimulatedCluster, Stuck, Unsafe, World

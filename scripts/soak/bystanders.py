@@ -4,12 +4,12 @@ import asyncio
 import time
 from typing import Any, Final
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.election import CampaignRequest, LeaderRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.maintenance import StatusRequest
-from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, PutRequest
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.election import CampaignRequest, LeaderRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.maintenance import StatusRequest
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, PutRequest
+from pyetcd.protocol.v3_errors import V3Error
 from scripts.soak.faults import Scene
 from scripts.soak.grpc_channel import GrpcChannel
 

@@ -6,8 +6,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
+from pyetcd.protocol.v3_errors import V3Error
 from scripts.harness.processes import key_path
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import NoAnswer

@@ -9,16 +9,16 @@ from typing import Any, Final, TypeAlias
 
 import grpc
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.auth_service import AuthenticateRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.auth_service import AuthenticateRequest
+from pyetcd.protocol.messages.rpc import (
     WatchCreateRequest,
     WatchProgressRequest,
     WatchRequest,
     WatchResponse,
 )
-from pyetcd.v3.messages.services import SERVICES
+from pyetcd.protocol.messages.services import SERVICES
+from pyetcd.protocol.v3_errors import V3Error
 from raft.sim import SECOND
 from raft.sim.clock import Clock
 from scripts.sim.v3.channel import OnAnswer

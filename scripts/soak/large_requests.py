@@ -8,10 +8,10 @@ from typing import Final
 
 import grpc
 
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.maintenance import SnapshotRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.maintenance import SnapshotRequest
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
     RangeRequest,

@@ -7,11 +7,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.cluster import MemberAddRequest, MemberPromoteRequest
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.v3_errors import PERMISSION_REFUSED, USER_NAME_EMPTY, V3Error
 from pyetcd.server.cluster.membership import NotLearner
-from pyetcd.v3.errors import PERMISSION_REFUSED, USER_NAME_EMPTY, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.cluster import MemberAddRequest, MemberPromoteRequest
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from raft.sim.clock import Clock
 from scripts.harness.credentials import Credentials
 from scripts.soak.faults import Fault, Scene

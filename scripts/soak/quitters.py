@@ -8,11 +8,10 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages.rpc import (
     LeaseKeepAliveRequest,
     PutRequest,
     RangeRequest,
@@ -20,6 +19,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     WatchCreateRequest,
 )
+from pyetcd.protocol.v3_errors import V3Error
 from scripts.harness.processes import key_path
 from scripts.sim.network.link import do_nothing
 from scripts.soak.faults import Fault, Scene

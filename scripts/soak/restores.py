@@ -9,8 +9,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import RangeRequest
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import RangeRequest
 from raft.sim.clock import Clock
 from scripts.harness.deployment import DeployedMember, Deployment
 from scripts.harness.processes import IMPORT_PATH, key_path

@@ -7,10 +7,10 @@ import time
 from collections import Counter
 from typing import Any, Final
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseLeasesRequest
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
-from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, RangeRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseLeasesRequest
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, RangeRequest
+from pyetcd.protocol.v3_errors import V3Error
 from raft.sim import MILLISECOND, Options, Unsafe, World
 from scripts.sim.records.v3 import ALL, V3History
 from scripts.sim.v3.clients import V3Client

@@ -19,8 +19,8 @@ from typing import TypeAlias
 
 import pytest
 
-from pyetcd.authentication.open_access import V2_IS_OPEN
 from pyetcd.ctl.main import run
+from pyetcd.protocol.open_access import V2_IS_OPEN
 from pyetcd.testing import Server
 from scripts.harness.processes import wait_for
 from scripts.harness.real_etcd import ETCD, ETCDCTL, ETCDUTL, needs_etcd

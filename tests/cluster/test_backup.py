@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.maintenance.backup import backup, check, save
-from pyetcd.maintenance.creating import Target
-from pyetcd.maintenance.errors import BackupError
-from pyetcd.parsers.urls import parse_urls
+from pyetcd.backup.backup import backup, check, save
+from pyetcd.backup.creating import Target
+from pyetcd.backup.errors import BackupError
+from pyetcd.base.parsers.urls import parse_urls
 from scripts.harness.load import Load
 from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
-from tests.pyetcd.maintenance.restoring import restore
+from tests.pyetcd.backup.restoring import restore
 
 pytestmark = [
     pytest.mark.slow,

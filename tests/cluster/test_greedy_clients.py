@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.rpc import PutRequest
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.rpc import PutRequest
 from scripts.harness.greedy_clients import LARGE, SEEDS, Program, check_bystanders, check_survival
 from scripts.harness.processes import OTHER_SERVER, Cluster
 

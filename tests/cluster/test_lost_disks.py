@@ -11,8 +11,8 @@ from threading import Event, Thread
 
 import pytest
 
-from pyetcd.bootstrap.remote import ask_member
 from pyetcd.ctl.main import run
+from pyetcd.member.bootstrap.remote import ask_member
 from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.startup.replacement import ReplaceRequest
 from raft.transport.handshake import Hello

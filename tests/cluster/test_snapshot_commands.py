@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.backup.forecast import NO_EVIDENCE
 from pyetcd.ctl.restore import USUAL_FLAGS
-from pyetcd.maintenance.forecast import NO_EVIDENCE
 from scripts.harness.processes import OTHER_SERVER, Cluster
 
 pytestmark = [

@@ -16,7 +16,7 @@ from pyetcd.ctl.main import run
 from scripts.harness.processes import OTHER_SERVER, Cluster, request, wait_for
 from tests.cluster.membership import add
 from tests.cluster.tls import Files, secure, secured
-from tests.pyetcd.certificates.helpers import crl, install
+from tests.pyetcd.base.certificates.helpers import crl, install
 
 pytestmark = [
     pytest.mark.slow,

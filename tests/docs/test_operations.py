@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.base.system.log_outputs import JOURNAL
 from pyetcd.config import parse
-from pyetcd.system.log_outputs import JOURNAL
 from pyetcd.version import PREVIOUS_RELEASE
 from scripts.harness.page import Reader, blocks
 from scripts.harness.releases import PREVIOUS, RELEASES

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.errors import BY_CODE
 from pyetcd.http.budget import ConnectionBudget
+from pyetcd.protocol import v3_errors as errors
+from pyetcd.protocol.v2_errors import BY_CODE
 from pyetcd.server.memory.budget import StateBudget
-from pyetcd.v3 import errors
 from pyetcd.v3.services.cluster import _REFUSALS
 from scripts.harness.page import Reader
 from tests.docs.manual import ROOT

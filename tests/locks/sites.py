@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 import raft
 from pyetcd.client import Lease, LeaseLost, v2
 from pyetcd.client.v3.lease import create, kept_alive
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
 from raft import objects
 from raft.sim import SECOND
 from raft.testing import Cluster, VirtualLoop

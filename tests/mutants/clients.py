@@ -7,7 +7,7 @@ import pytest
 
 from pyetcd.http import outbox
 from pyetcd.http.outbox import Outbox
-from pyetcd.v3.errors import PROPOSAL_TIMED_OUT, TIMED_OUT, V3Error
+from pyetcd.protocol.v3_errors import PROPOSAL_TIMED_OUT, TIMED_OUT, V3Error
 from pyetcd.v3.services.service import Service
 from raft.lab.mutants.mutant import mutant
 from tests.mutants.simulations import BAD_CLIENTS

@@ -14,8 +14,8 @@ from pyetcd.client.v3.lock import Lock
 from pyetcd.client.v3.watch import EventStream
 from pyetcd.client.v3.watch_connection import WatchConnection
 from pyetcd.client.v3.wire import Compare
-from pyetcd.v3.messages.lock import UnlockResponse
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.protocol.messages.lock import UnlockResponse
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.services.contention import Contention, _Claim, is_created_at, removal
 from pyetcd.v3.services.lock import LockService
 from raft.lab.mutants.mutant import mutant, replaces

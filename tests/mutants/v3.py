@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from pyetcd.v3.errors import V3Error
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.service import Service

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from pyetcd.parsers.urls import Urls
-from pyetcd.scheduler import Scheduler
+from pyetcd.base.parsers.urls import Urls
+from pyetcd.base.scheduler import Scheduler
 from pyetcd.server import serving
 from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.memory.budget import StateBudget

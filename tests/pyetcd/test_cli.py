@@ -16,11 +16,11 @@ from unittest.mock import create_autospec
 import pytest
 import uvloop
 
-from pyetcd.bootstrap import BootstrapError
+from pyetcd.base.system import garbage
 from pyetcd.cli import _on_loop_exception, _run_loop, die, run
 from pyetcd.http import ListenError
-from pyetcd.repairing_member import RepairingMember
-from pyetcd.system import garbage
+from pyetcd.member.bootstrap import BootstrapError
+from pyetcd.member.repairing_member import RepairingMember
 from pyetcd.version import ETCD_VERSION
 from raft import CorruptRecord, RaftError
 from raft.errors import LogLost

@@ -39,7 +39,7 @@ def test_compiled_generators_need_not_be_closed() -> None:
 def test_compiled_exceptions_have_no_properties() -> None:
     """mypyc reads them at the place where other objects have the table of their methods."""
     paths = compiled_paths()
-    assert "pyetcd/errors.py" in paths
+    assert "pyetcd/protocol/v2_errors.py" in paths
     modules = [import_module(path.removesuffix(".py").replace("/", ".")) for path in paths]
     exceptions = {
         kind

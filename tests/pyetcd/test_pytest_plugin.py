@@ -456,7 +456,7 @@ def test_assertions_of_pyetcd_are_not_rewritten(pytester: pytest.Pytester) -> No
 import sys
 from importlib.util import find_spec
 
-@pytest.mark.parametrize("name", ["pyetcd.parsers.urls", "raft.types"])
+@pytest.mark.parametrize("name", ["pyetcd.base.parsers.urls", "raft.types"])
 def test_loader(monkeypatch, name):
     pytest.register_assert_rewrite(name)
     monkeypatch.delitem(sys.modules, name, raising=False)

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from pyetcd.authentication.open_access import V2_ROOT_IS_SEPARATE
 from pyetcd.ctl.main import run
+from pyetcd.protocol.open_access import V2_ROOT_IS_SEPARATE
 from pyetcd.testing import Server
 
 pytestmark = pytest.mark.slow

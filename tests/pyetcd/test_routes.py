@@ -9,7 +9,7 @@ from http.client import HTTPConnection
 
 import pytest
 
-from pyetcd.pages import PAGES, Page, Ports
+from pyetcd.member.pages import PAGES, Page, Ports
 from pyetcd.testing import Server
 from pyetcd.v3.methods import METHODS
 from scripts.harness.processes import free_port

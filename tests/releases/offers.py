@@ -19,12 +19,12 @@ from pathlib import Path
 from typing import Any
 
 import click
+from pyetcd.v3.messages.services import SERVICES
 
 import pyetcd.pytest_plugin
 from pyetcd.config.flags import FLAGS
 from pyetcd.http.router import Router
 from pyetcd.testing import Server
-from pyetcd.v3.messages.services import SERVICES
 from scripts.harness.releases import PREVIOUS, RELEASES, ROOT, extract
 from tests.releases.outputs import outputs
 

@@ -14,10 +14,20 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from pyetcd.bootstrap import Identity
-from pyetcd.errors import EtcdError
-from pyetcd.maintenance.reading import NoObserver
+from pyetcd.backup.reading import NoObserver
 from pyetcd.member import first_entries
+from pyetcd.member.bootstrap import Identity
+from pyetcd.protocol.messages.maintenance import AlarmType
+from pyetcd.protocol.messages.rpc import (
+    Compare,
+    CompareTarget,
+    DeleteRangeRequest,
+    PutRequest,
+    RequestOp,
+    TxnRequest,
+)
+from pyetcd.protocol.v2_errors import EtcdError
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.server.apply import Applier
 from pyetcd.server.cluster.membership import Member, Membership, MembershipError
 from pyetcd.server.commands import (
@@ -41,18 +51,8 @@ from pyetcd.server.requests.waiters import PermissionsChanged, Result
 from pyetcd.v2 import commands as v2
 from pyetcd.v2.state import V2State
 from pyetcd.v2.users import AuthError
-from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine import commands as v3
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.messages.rpc import (
-    Compare,
-    CompareTarget,
-    DeleteRangeRequest,
-    PutRequest,
-    RequestOp,
-    TxnRequest,
-)
 from pyetcd.version import VERSION
 from raft import (
     CONFIG,

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 import raft
+from pyetcd.backup.archive.catalog import list_files
+from pyetcd.backup.archive.directory import Directory
+from pyetcd.backup.reading import read, read_member
 from pyetcd.ctl.main import run
-from pyetcd.maintenance.archive.catalog import list_files
-from pyetcd.maintenance.archive.directory import Directory
-from pyetcd.maintenance.reading import read, read_member
 from scripts.harness.processes import OTHER_SERVER, Cluster, wait_for
 from scripts.harness.releases import RELEASES, extract
 

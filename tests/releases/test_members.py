@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 from pyetcd.urls import parse_urls
 
+from pyetcd.backup.creating import Target
+from pyetcd.backup.reading import read
 from pyetcd.ctl.main import run
-from pyetcd.maintenance.creating import Target
-from pyetcd.maintenance.reading import read
 from pyetcd.server.branches.revision_floor import JUMPED
 from scripts.harness.processes import OTHER_SERVER, Cluster, Member
-from tests.pyetcd.maintenance.restoring import restore
+from tests.pyetcd.backup.restoring import restore
 from tests.releases.members import ARCHIVES, RESTORED, check_ends, contents, place
 
 MEMBERS = sorted(path.name.removesuffix(".tar.xz") for path in ARCHIVES.glob("*.tar.xz"))

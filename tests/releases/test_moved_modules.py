@@ -1,158 +1,118 @@
-"""Programs find the modules of earlier releases at their old places."""
+"""Programs find the modules and the loggers of earlier releases under their old names."""
 
+import json
 import pickle
+import re
 import subprocess
 import sys
 from importlib import import_module
 from importlib.util import find_spec
+from pathlib import Path
 
 import pytest
 
-from pyetcd import MOVED
+from scripts.harness.releases import RELEASES, extract
 
-# Something that other modules import from each one
-CONTENTS = {
-    "certificate_checks": "CheckedContext",
-    "certificate_expiry": "read_expiry",
-    "discovery_service": "DiscoveryService Options Registry read_options",
-    "go_duration": "to_seconds",
-    "http.frames": "frame",
-    "http.hpack": "Decoder",
-    "installation": "_check",
-    "log_outputs": "open_outputs",
-    "logs": "setup",
-    "open_access": "V2_IS_OPEN",
-    "passwords": "Bcrypt",
-    "pem": "read_pem",
-    "process": "end_on_signals",
-    "self_signed": "SelfSigned",
-    "socket_options": "try_options",
-    "steps": "Steps finish",
-    "tls": "Certificates TlsFiles TlsError CIPHERS client_context context_for",
-    "urls": "parse_urls",
-    "bootstrap.http_errors": "reason_of",
-    "bootstrap.waiting": "WaitingPorts",
-    "server.waiting": "Waiter",
-    "server.ancestry": "Ancestry",
-    "server.budget": "StateBudget",
-    "server.cluster_version": "cluster_version",
-    "server.first_election": "FirstElection",
-    "server.held_writes": "HeldWrites",
-    "server.initial_size": "InitialSize",
-    "server.leader_changes": "LeaderChanges",
-    "server.leader_priority": "LeaderPriority",
-    "server.membership": "Membership",
-    "server.memory_plan": "Plan",
-    "server.proposals": "Pending",
-    "server.readers": "Pin",
-    "server.readiness": "Readiness",
-    "server.reconfiguration": "check_relay",
-    "server.refusals": "name_flags",
-    "server.removal": "Removal",
-    "server.replacement": "Replacements",
-    "server.request_ids": "RequestIds",
-    "server.revision_floor": "Bump",
-    "server.sizes": "SizedState",
-    "server.slow_requests": "SlowRequests",
-    "server.timeouts": "Timeouts",
-    "server.waiters": "Proposal",
-    "sim.auth_admin": "AuthAdmin",
-    "sim.bootstrap.machine": "Machine",
-    "sim.clients": "Client",
-    "sim.history": "History",
-    "sim.http2_client": "Http2Client",
-    "sim.link": "Link",
-    "sim.request_checker": "RequestChecker",
-    "sim.requests": "KeyRequest",
-    "sim.rights": "Rights",
-    "sim.ttl_checker": "TtlChecker",
-    "sim.v3_bystanders": "Bystanders",
-    "sim.v3_channel": "Channel",
-    "sim.v3_clients": "V3Client",
-    "sim.v3_downloads": "V3Downloader",
-    "sim.v3_history": "V3History",
-    "sim.v3_load": "V3Load",
-    "sim.v3_member_channel": "MemberChannel",
-    "sim.v3_process": "ClientProcess",
-    "sim.v3_protocols": "JsonRpc",
-    "sim.v3_rights": "V3Rights",
-    "sim.v3_users": "V3User",
-    "sim.v3_watchers": "V3Watcher",
-    "sim.v3_writer": "V3Writer",
-    "sim.watchers": "V2Watcher",
-    "sim.wire": "Call",
-    "ctl.client_folder": "find trust VARIABLE",
-    "ctl.other_api": "note_on_v2 note_on_v3",
-    "ctl.proposals": "proposals",
-    "ctl.v3.key_import": "import_",
-    "maintenance.archive.ambiguity": "AmbiguityCheck",
-    "maintenance.archive.best_copy": "list_locations",
-    "maintenance.archive.replaced": "Deletion",
-    "maintenance.archive.survey": "Survey",
-    "packing": "hook_directories",
-    "v3.alarms": "Alarm",
-    "v3.browse": "Usage",
-    "v3.call": "Call",
-    "v3.commands": "Compact",
-    "v3.compaction_times": "CompactionTimes",
-    "v3.counts": "CallCounts",
-    "v3.database": "BadDatabase",
-    "v3.deadline": "timeout_seconds",
-    "v3.gateway": "Gateway",
-    "v3.grpc": "Route",
-    "v3.guard": "Guard",
-    "v3.hashing": "hash_keys",
-    "v3.past": "Changes",
-    "v3.permissions": "KeyRanges",
-    "v3.quota": "Quota",
-    "v3.requests": "TxnContent",
-    "v3.revision_times": "Clock RevisionTimes",
-    "v3.runs": "Runs",
-    "v3.services.candidate": "oldest_key",
-    "v3.services.candidates": "CandidatesService",
-    "v3.services.division": "divided_listing",
-    "v3.signatures": "Signatures",
-    "v3.state": "V3State",
-    "v3.tokens": "Identity",
-    "v3.users": "BadAuth",
-}
+# The commits of the releases whose import paths are kept. The logger names are those of the last.
+COMMITS = (RELEASES["1.4.0"], "f2b23383")
+LEFT_OUT = re.compile(r"pyetcd\.sim\b|.*\.__main__|.*hook-")
+# Prints the errors of the imports, the modules that lack all their former definitions, the files
+# that were loaded twice, and the loggers.
+PROGRAM = """
+import importlib, json, logging, sys
+from collections import Counter
+
+problems = []
+for name, definitions in json.load(sys.stdin).items():
+    try:
+        module = importlib.import_module(name)
+    except ImportError as error:
+        problems.append(f"{name}: {error}")
+    else:
+        if definitions and not any(hasattr(module, definition) for definition in definitions):
+            problems.append(f"{name} has none of {definitions}")
+files = Counter(getattr(module, "__file__", None) for module in set(sys.modules.values()))
+problems += [f"{path} was loaded twice" for path, count in files.items() if path and count > 1]
+print(json.dumps([problems, sorted(logging.root.manager.loggerDict)]))
+"""
+# Internal modules that were deleted, or whose definitions all went elsewhere
+DELETED = {"pyetcd.bootstrap.forced_marker", "pyetcd.server.branch_start"}
+EMPTIED = {"raft.transport.speed_test", "pyetcd.maintenance.archive.choice"}
 
 
-@pytest.mark.parametrize("name", MOVED)
-def test_moved_module_still_exposes_its_contents(name: str) -> None:
-    module = import_module(f"pyetcd.{name}")
-    assert [
-        attribute for attribute in CONTENTS[name].split() if not hasattr(module, attribute)
-    ] == []
+def sources_of(commit: str) -> dict[str, str]:
+    root = extract(commit)
+    if root is None:
+        pytest.skip("needs the history of git")
+    sources = {}
+    for path in sorted(root.rglob("*.py")):
+        name = ".".join(path.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
+        if not LEFT_OUT.match(name) and name not in DELETED:
+            sources[name] = path.read_text()
+    return sources
 
 
-def test_each_kind_of_import_finds_a_moved_module() -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("commit", COMMITS)
+def test_modules_and_loggers_of_a_release_keep_their_names(commit: str) -> None:
+    sources = sources_of(commit)
+    definitions = {
+        name: [] if name in EMPTIED else re.findall(r"(?m)^(?:class|def|async def) ([^_]\w*)", text)
+        for name, text in sources.items()
+    }
+    output = subprocess.check_output(
+        [sys.executable, "-c", PROGRAM], input=json.dumps(definitions), text=True
+    )
+    problems, loggers = json.loads(output)
+    assert problems == [], "\n".join(problems)
+    if commit == COMMITS[-1]:
+        earlier = {
+            literal or name
+            for name, text in sources.items()
+            for literal in re.findall(r'(?m)^log = logging.getLogger\((?:__name__|"(.*)")\)', text)
+        }
+        assert len(earlier) > 50
+        assert earlier - set(loggers) == set()
+
+
+@pytest.mark.parametrize(
+    "package", ["pyetcd/backup", "pyetcd/member", "pyetcd/base", "raft/server"]
+)
+def test_new_module_in_a_moved_package_logs_beside_the_others(package: str) -> None:
+    paths = list((Path(__file__).parents[2] / package).rglob("*.py"))
+    assert paths
+    assert [path for path in paths if "= logging.getLogger(__name__)" in path.read_text()] == []
+
+
+@pytest.mark.parametrize(
+    ("earlier", "current"),
+    [
+        ("pyetcd.system.logs", "pyetcd.base.system.logs"),
+        ("pyetcd.maintenance.archive.survey", "pyetcd.backup.archive.choice.survey"),
+        ("raft.runtime.state_check", "raft.server.divergence.state_check"),
+    ],
+)
+def test_each_kind_of_import_finds_the_same_module(earlier: str, current: str) -> None:
+    package, _, name = earlier.rpartition(".")
     program = (
-        "import pyetcd.urls as first; from pyetcd import urls; from pyetcd.urls import UrlError;"
-        "from pyetcd.parsers import urls as new; assert first is urls, (first, urls);"
-        "assert UrlError is urls.UrlError is new.UrlError"
+        f"import {earlier}; from {package} import {name}; import {current} as current;"
+        f"assert {earlier} is {name} is current"
     )
     subprocess.run([sys.executable, "-c", program], check=True)
 
 
 def test_objects_of_moved_modules_can_be_unpickled() -> None:
-    from pyetcd.certificates.files import TlsFiles
+    from pyetcd.base.certificates.files import TlsFiles
 
     assert pickle.loads(b"cpyetcd.tls\nTlsFiles\n.") is TlsFiles
 
 
-@pytest.mark.parametrize("name", ["pyetcd.nonsense", "raft.runtime.nonsense"])
+@pytest.mark.parametrize(
+    "name", ["pyetcd.nonsense", "pyetcd.maintenance.nonsense", "raft.runtime.nonsense"]
+)
 def test_missing_module_has_the_usual_error(name: str) -> None:
     with pytest.raises(ModuleNotFoundError, match=f"No module named '{name}'"):
         import_module(name)
-
-
-@pytest.mark.parametrize(
-    "name", ["divergence.state_check", "membership.force_new_cluster", "state.replicated_state"]
-)
-def test_module_in_a_folder_of_the_runtime_is_found_without_the_folder(name: str) -> None:
-    old = import_module(f"raft.runtime.{name.partition('.')[2]}")
-    assert old is import_module(f"raft.runtime.{name}")
 
 
 def test_benchmark_runs_under_its_earlier_name() -> None:

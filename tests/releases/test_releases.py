@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.bootstrap import Identity
+from pyetcd.member.bootstrap import Identity
 from pyetcd.server import commands
 from pyetcd.server.commands import decode
 from pyetcd.testing.reset import Reset

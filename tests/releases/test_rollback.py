@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from pyetcd.backup.reading import read
 from pyetcd.ctl.main import run
-from pyetcd.maintenance.reading import read
 from pyetcd.version import PREVIOUS_RELEASE, VERSION, major_minor
 from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.framing import frames
+from pyetcd.protocol.framing import frames
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.testing import Server
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import PutRequest
 from scripts.bench import distance, http1, http2, kubernetes, large, v2, v3
 from scripts.bench.__main__ import QUICK
 from scripts.bench.load import Refused, run

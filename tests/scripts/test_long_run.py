@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from pyetcd.v3.messages.kv import Event, EventType, KeyValue
+from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
 from scripts.long_run.cache import Cache, Version
 from scripts.long_run.trends import TOLERANCES, Sample, still_growing
 

@@ -15,7 +15,7 @@ import scripts.sim
 from scripts.sim import coordination, links
 from scripts.sim.bootstrap import __main__ as bootstrap
 from scripts.sim.links.__main__ import replay_command as replay_link_case
-from tests.pyetcd.maintenance.archive import life
+from tests.pyetcd.backup.archive import life
 from tests.simulations.runner import Simulator
 
 World = TypeVar("World")

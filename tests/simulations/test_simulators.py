@@ -30,7 +30,7 @@ def test_run_that_has_failed_before_passes(name: str, run: str) -> None:
 
 
 # The first function that knows the parameters of a run, and how to get them from its arguments
-LIVES = "tests.pyetcd.maintenance.archive"
+LIVES = "tests.pyetcd.backup.archive"
 STARTS = {
     "raft.sim.simulation.limits_of": lambda options: options,
     "scripts.sim.links.check": lambda case, seed: (str(case), case.chaos_seed, seed),

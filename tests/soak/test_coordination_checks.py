@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages.kv import KeyValue
 from scripts.soak.coordination import checks
 from scripts.soak.coordination.checks import Hold, Loss, Span, Stream, View
 

@@ -15,12 +15,12 @@ from typing import BinaryIO, NamedTuple, Self, TypeVar
 
 import uvloop
 
-from pyetcd.framing import frames as f
 from pyetcd.http import TEXT_PLAIN, Limits, Listener, Request, bind
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.http2 import Http2Connection, OpenStream
 from pyetcd.http.pipeline import Handler, Shared
 from pyetcd.http.protocol import Connections
+from pyetcd.protocol.framing import frames as f
 from tests.support.http import FakeTransport, never
 
 T = TypeVar("T")

@@ -6,19 +6,19 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from pyetcd.bbolt import CorruptDatabase, Database, DatabaseWriter
+from pyetcd.base.bbolt import CorruptDatabase, Database, DatabaseWriter
+from pyetcd.base.scheduler import Scheduler, finish
 from pyetcd.client.grpc.protocol import Call, GrpcConnection
-from pyetcd.framing import frames
 from pyetcd.http import FormError, Request, read_form
 from pyetcd.http.json_body import BadBody, read_value
-from pyetcd.scheduler import Scheduler, finish
+from pyetcd.protocol.framing import frames
+from pyetcd.protocol.messages import DecodeError, Message
+from pyetcd.protocol.messages.rpc import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
+from pyetcd.protocol.messages.services import SERVICES
 from pyetcd.server.commands import BadCommand, check_command, decode, encode
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.commands import GrantLease
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages import DecodeError, Message
-from pyetcd.v3.messages.rpc import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
-from pyetcd.v3.messages.services import SERVICES
 from pyetcd.v3.transport.grpc import GrpcServer
 from raft import RaftError
 from raft.codec import Batch, decode_envelopes, encode_batch, encode_envelopes

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Generic
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.grpc.methods import Rpc, answer_of, common_headers, headers_of
 from pyetcd.client.grpc.protocol import Call, GrpcConnection
 from pyetcd.client.grpc.transport import GrpcTransport, pump, send_probe
@@ -12,8 +13,7 @@ from pyetcd.client.messages import Messages, Received, end_of
 from pyetcd.client.pool import Pool, ProgressLimit
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import FRESH_SECONDS, Address
-from pyetcd.framing.frames import Http2Error
-from pyetcd.system import real_time as time
+from pyetcd.protocol.framing.frames import Http2Error
 
 
 class BlockingGrpc(GrpcTransport[S]):

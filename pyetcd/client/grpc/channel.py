@@ -10,8 +10,8 @@ from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.grpc.protocol import Call, GrpcConnection
 from pyetcd.client.reasons import reason_of
 from pyetcd.client.transport import CHECK_SECONDS, HUNG, STALL_SECONDS
-from pyetcd.framing.frames import Http2Error
-from pyetcd.framing.hpack import Field
+from pyetcd.protocol.framing.frames import Http2Error
+from pyetcd.protocol.framing.hpack import Field
 
 # Programs know this warning by the name of the module that checks the gateway's streams.
 log = logging.getLogger("pyetcd.client.liveness")

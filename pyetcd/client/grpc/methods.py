@@ -9,8 +9,8 @@ from pyetcd.client.errors import Attempt, Refused
 from pyetcd.client.grpc.protocol import CONTENT_TYPE, NO_STATUS, Call
 from pyetcd.client.request import Answer
 from pyetcd.client.transport import NEEDS_LEADER, Address, NoAnswer
-from pyetcd.framing.hpack import Field
-from pyetcd.v3.messages import DecodeError, Message, rpc
+from pyetcd.protocol.framing.hpack import Field
+from pyetcd.protocol.messages import DecodeError, Message, rpc
 
 # No server has this method. Any gRPC server rejects it at once, without a login or a leader, which
 # shows that the server is alive and that gRPC gets through to it.
@@ -58,7 +58,7 @@ def rpc_of(target: str) -> Rpc | None:
 
 @cache
 def all_methods() -> dict[str, Rpc]:
-    from pyetcd.v3.messages.services import SERVICES
+    from pyetcd.protocol.messages.services import SERVICES
 
     return {
         target: Rpc(path, method.request, method.response, method.client_streams)
@@ -103,7 +103,7 @@ def answer_of(call: Call, method: Rpc, endpoint: str) -> Answer:
 
 
 def _error(call: Call) -> Answer:
-    from pyetcd.v3 import errors
+    from pyetcd.protocol import v3_errors as errors
 
     code, text = call.code, call.reason
     if code == errors.UNKNOWN:

@@ -17,8 +17,8 @@ from struct import Struct
 from typing import Final
 from urllib.parse import unquote
 
-from pyetcd.framing import frames
-from pyetcd.framing.frames import (
+from pyetcd.protocol.framing import frames
+from pyetcd.protocol.framing.frames import (
     CONNECTION,
     DATA,
     END_HEADERS,
@@ -32,8 +32,8 @@ from pyetcd.framing.frames import (
     invalid,
     number,
 )
-from pyetcd.framing.hpack import HEADER_BYTES, Decoder, Encoder, Field, HeaderError
-from pyetcd.v3.messages.message import PREFIX_BYTES, prefixed
+from pyetcd.protocol.framing.hpack import HEADER_BYTES, Decoder, Encoder, Field, HeaderError
+from pyetcd.protocol.messages.message import PREFIX_BYTES, prefixed
 
 # How much the server may send on a stream ahead of its reader. This is also how much of a large
 # response can be on the wire in front of another call's response.

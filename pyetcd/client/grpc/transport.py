@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Final, Generic
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.grpc.methods import PROBE, Rpc, common_headers, headers_of, rpc_of
 from pyetcd.client.grpc.protocol import NO_STATUS, UNAVAILABLE, Call, GrpcConnection, NotHttp2
 from pyetcd.client.http import S
@@ -19,8 +20,7 @@ from pyetcd.client.transport import (
     server_error,
     split_url,
 )
-from pyetcd.framing.frames import Http2Error
-from pyetcd.system import real_time as time
+from pyetcd.protocol.framing.frames import Http2Error
 
 # How long an endpoint is reached through its gateway before gRPC is tried again
 GATEWAY_SECONDS: Final = 300.0

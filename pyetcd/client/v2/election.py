@@ -11,7 +11,7 @@ from pyetcd.client.v2.client import Client
 from pyetcd.client.v2.lock import DEFAULT_TTL_SECONDS, Lock
 from pyetcd.client.v2.prefetcher import Prefetcher
 from pyetcd.client.v2.watch import wait_for_change
-from pyetcd.errors import KeyNotFound
+from pyetcd.protocol.v2_errors import KeyNotFound
 
 PREFIX: Final = "/_elections"
 

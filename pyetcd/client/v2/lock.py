@@ -15,6 +15,7 @@ from contextlib import suppress
 from posixpath import basename
 from typing import Final, Self
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.cleanup import Cleanup
 from pyetcd.client.errors import ClientError, Unavailable
 from pyetcd.client.forks import Origin
@@ -23,8 +24,7 @@ from pyetcd.client.v2.background import first_of
 from pyetcd.client.v2.client import Client
 from pyetcd.client.v2.watch import wait_for_change
 from pyetcd.client.v2.wire import Node
-from pyetcd.errors import EtcdError, KeyExists, KeyNotFound
-from pyetcd.system import real_time as time
+from pyetcd.protocol.v2_errors import EtcdError, KeyExists, KeyNotFound
 
 DEFAULT_TTL_SECONDS: Final = 30
 # The delay before a program watches its own key, which spares briefly held locks the requests

@@ -13,7 +13,7 @@ from pyetcd.client.v2.background import first_of
 from pyetcd.client.v2.client import Client
 from pyetcd.client.v2.prefetcher import Prefetcher
 from pyetcd.client.v2.wire import Event
-from pyetcd.errors import EventIndexCleared, KeyNotFound
+from pyetcd.protocol.v2_errors import EventIndexCleared, KeyNotFound
 
 
 class Watcher:

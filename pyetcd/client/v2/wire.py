@@ -21,7 +21,7 @@ from pyetcd.client.request import (
     plain_reason,
     text_of,
 )
-from pyetcd.errors import BY_CODE, EtcdError
+from pyetcd.protocol.v2_errors import BY_CODE, EtcdError
 
 Fields: TypeAlias = Sequence[tuple[str, str]]
 

@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Final
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.cleanup import MIN_WAIT_SECONDS, Cleanup
 from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.client.renewal import Renewal
@@ -16,7 +17,6 @@ from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.tenure import LeaseLost as LeaseLost
 from pyetcd.client.v3.tenure import Tenure, running
 from pyetcd.client.v3.wire import counted, integer_of
-from pyetcd.system import real_time as time
 
 log = logging.getLogger(__name__)
 

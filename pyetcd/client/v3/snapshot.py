@@ -9,11 +9,11 @@ from contextlib import closing
 from pathlib import Path
 from typing import IO, Final
 
+from pyetcd.base.system.files import flush_directory, flush_file
 from pyetcd.client.errors import Attempt, Refused, Unavailable
 from pyetcd.client.messages import Messages
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import bytes_of
-from pyetcd.system.files import flush_directory, flush_file
 
 # How long to wait for more data. This is generous, because a large snapshot is slow to prepare.
 _STALL_SECONDS: Final = 60.0

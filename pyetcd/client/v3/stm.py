@@ -9,6 +9,7 @@ from binascii import a2b_base64
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeAlias, TypeVar
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.endpoints import check_wait
 from pyetcd.client.errors import ClientError, Refused
 from pyetcd.client.exchange import complete
@@ -26,7 +27,6 @@ from pyetcd.client.v3.wire import (
     kv_from,
     put_request,
 )
-from pyetcd.system import real_time as time
 
 T = TypeVar("T")
 # The signature of a client's `txn` method

@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.client.lines import Lines
 from pyetcd.client.messages import Messages, Received
 from pyetcd.client.request import Answer, json_object, text_of
-from pyetcd.system import real_time as time
 
 if TYPE_CHECKING:
     from pyetcd.client.liveness import Liveness

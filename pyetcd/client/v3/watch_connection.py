@@ -2,12 +2,12 @@
 
 from typing import NamedTuple
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import ClientError, Refused
 from pyetcd.client.messages import Messages
 from pyetcd.client.request import text_of
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import Event, Json, event_from, integer_of, messages_of, revision_of
-from pyetcd.system import real_time as time
 
 
 class Compacted(ClientError):

@@ -5,7 +5,6 @@ from typing import Final
 
 import click
 
-from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V3_IS_OPEN
 from pyetcd.client.errors import ClientError, Refused
 from pyetcd.client.v2 import Client
 from pyetcd.ctl.grammar import GoGroup, arguments
@@ -18,7 +17,8 @@ from pyetcd.ctl.v2.connection import (
     with_client,
 )
 from pyetcd.ctl.v3.connection import connect_directly
-from pyetcd.v3.messages.auth_service import AuthStatusRequest, AuthStatusResponse
+from pyetcd.protocol.messages.auth_service import AuthStatusRequest, AuthStatusResponse
+from pyetcd.protocol.open_access import GUESTS_ARE_ADMITTED, V3_IS_OPEN
 
 
 @click.group("auth", cls=GoGroup)

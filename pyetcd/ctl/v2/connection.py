@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final, TypeAlias
 
+from pyetcd.base.parsers.urls import UrlError
 from pyetcd.client.endpoints import Ranked
 from pyetcd.client.errors import NO_QUORUM, with_hint
 from pyetcd.client.exchange import BlockingTransport, complete
@@ -22,8 +23,7 @@ from pyetcd.client.v2 import (
 )
 from pyetcd.ctl.grammar import coroutine_command
 from pyetcd.ctl.settings import Exit, Failed, Settings, print_debug
-from pyetcd.errors import EtcdError
-from pyetcd.parsers.urls import UrlError
+from pyetcd.protocol.v2_errors import EtcdError
 
 NO_ARGUMENTS: Final = "No arguments accepted"
 

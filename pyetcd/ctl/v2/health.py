@@ -12,7 +12,7 @@ from pyetcd.ctl.grammar import GoCommand, arguments, switch
 from pyetcd.ctl.settings import Exit, Failed, Settings, pass_settings
 from pyetcd.ctl.v2.connection import server_error, with_client
 from pyetcd.ctl.v3.connection import ClusterClient
-from pyetcd.v3.messages.cluster import MemberListRequest, MemberListResponse
+from pyetcd.protocol.messages.cluster import MemberListRequest, MemberListResponse
 
 CHECK_SECONDS: Final = 10
 # The pause between polls with `--wait`, and how long a poll may take before the next one starts.

@@ -28,7 +28,7 @@ from pyetcd.ctl.settings import (
 from pyetcd.ctl.v2.connection import Action, bad_arguments, error_text, with_client
 from pyetcd.ctl.v2.other_api import note_on_v3, v3_command
 from pyetcd.ctl.v2.output import show_event
-from pyetcd.errors import KeyNotFound
+from pyetcd.protocol.v2_errors import KeyNotFound
 
 TTL_TEXT: Final = "seconds until the key expires"
 

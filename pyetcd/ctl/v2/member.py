@@ -4,11 +4,11 @@ from typing import Final
 
 import click
 
+from pyetcd.base.parsers.urls import parse_urls
 from pyetcd.client.v2 import Client, ClientError
 from pyetcd.ctl.grammar import GoGroup
 from pyetcd.ctl.shell import in_quotes
 from pyetcd.ctl.v2.connection import NO_ARGUMENTS, client_command, describe, refuse
-from pyetcd.parsers.urls import parse_urls
 
 _UPDATE_USAGE: Final = (
     "Provide an ID and a list of comma separated peerURL "

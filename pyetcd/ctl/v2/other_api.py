@@ -7,13 +7,13 @@ don't affect the exit code.
 from collections.abc import Sequence
 from typing import Final
 
+from pyetcd.base.parsers.folder import as_folder
 from pyetcd.client.errors import ClientError
 from pyetcd.ctl import shell
 from pyetcd.ctl.settings import Settings, is_v2_selected
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import connect_directly
-from pyetcd.parsers.folder import as_folder
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
 
 _V3_COMMANDS: Final = {
     "get": "get {}",

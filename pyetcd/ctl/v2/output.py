@@ -5,7 +5,7 @@ from typing import Any
 import click
 
 from pyetcd.client.v2 import Event, Node
-from pyetcd.errors import go_json
+from pyetcd.protocol.v2_errors import go_json
 
 
 def show_event(event: Event, form: str) -> None:

@@ -16,7 +16,7 @@ from pyetcd.ctl.v2.connection import (
     refuse,
     with_client,
 )
-from pyetcd.errors import EtcdError
+from pyetcd.protocol.v2_errors import EtcdError
 
 _WRONG_NAME: Final = "Please provide a role name"
 

@@ -23,7 +23,7 @@ from pyetcd.client.v2 import Client, ClientError
 from pyetcd.ctl.grammar import GoCommand, arguments, number, string, strings
 from pyetcd.ctl.settings import Exit, Failed, Settings, pass_settings
 from pyetcd.ctl.v2.connection import describe, refuse, server_error, with_client
-from pyetcd.errors import EtcdError
+from pyetcd.protocol.v2_errors import EtcdError
 
 CLIENTS: Final = 10
 # Shorter TTLs are raised to this value, so that keys don't expire during the import.

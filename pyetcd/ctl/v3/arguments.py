@@ -5,7 +5,7 @@ from typing import Final
 
 from pyetcd.ctl.v3.connection import bad_arguments
 from pyetcd.ctl.v3.output import quoted
-from pyetcd.v3.messages.message import INT64, UINT64
+from pyetcd.protocol.messages.message import INT64, UINT64
 
 # Integer patterns by base. Unlike `int`, they reject whitespace, underscores and a 0x prefix.
 _INTEGERS: Final = {10: r"[+-]?[0-9]+", 16: r"[+-]?[0-9a-fA-F]+"}

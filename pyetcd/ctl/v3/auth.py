@@ -5,7 +5,6 @@ from typing import Final
 
 import click
 
-from pyetcd.authentication.open_access import V2_IS_OPEN, V2_ROOT_IS_SEPARATE
 from pyetcd.client.endpoints import Credentials
 from pyetcd.client.errors import ClientError, Refused
 from pyetcd.client.request import EndpointRequest, json_object
@@ -18,8 +17,9 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.keys import FROM_KEY, PREFIX
 from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.output import Plain, field_text, header_fields, quoted, range_text, show, text
-from pyetcd.v3.messages import Message, auth_service
-from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
+from pyetcd.protocol.messages import Message, auth_service
+from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
+from pyetcd.protocol.open_access import V2_IS_OPEN, V2_ROOT_IS_SEPARATE
 
 _INTERACTIVE: Final = click.option(
     "--interactive/--no-interactive",

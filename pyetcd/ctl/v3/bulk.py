@@ -18,10 +18,10 @@ from pyetcd.ctl.v3.differences import value_diff
 from pyetcd.ctl.v3.output import counted, header_of, key_text, quoted, text
 from pyetcd.ctl.v3.transactions import MAX_BYTES, change, count_deleted
 from pyetcd.ctl.v3.undo import lacks_undo, undo_command
-from pyetcd.v3.errors import PERMISSION_REFUSED
-from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.history import RevertRequest, RevertResponse
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.history import RevertRequest, RevertResponse
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.v3_errors import PERMISSION_REFUSED
 
 
 class Planned(NamedTuple):

@@ -5,6 +5,7 @@ from typing import Any, Final, NoReturn
 
 import click
 
+from pyetcd.base.parsers.urls import UrlError, parse_urls
 from pyetcd.client.errors import ClientError, Unavailable
 from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, raw_arguments, string, switch
 from pyetcd.ctl.settings import Settings, pass_settings
@@ -31,11 +32,10 @@ from pyetcd.ctl.v3.output import (
     show,
     show_json,
 )
-from pyetcd.parsers.urls import UrlError, parse_urls
-from pyetcd.v3.messages import Message, maintenance
-from pyetcd.v3.messages import cluster as membership
-from pyetcd.v3.messages.cluster import Member, MemberListRequest, MemberListResponse
-from pyetcd.v3.messages.maintenance import AlarmAction, AlarmType, DowngradeAction
+from pyetcd.protocol.messages import Message, maintenance
+from pyetcd.protocol.messages import cluster as membership
+from pyetcd.protocol.messages.cluster import Member, MemberListRequest, MemberListResponse
+from pyetcd.protocol.messages.maintenance import AlarmAction, AlarmType, DowngradeAction
 
 _PEER_URLS: Final = string("--peer-urls", text="comma-separated peer URLs of the member")
 _NO_ID: Final = "member ID is not provided"

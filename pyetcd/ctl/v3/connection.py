@@ -24,7 +24,7 @@ from pyetcd.client.transport import Transport
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.ctl.settings import FORMATS, Failed, Settings, print_debug
 from pyetcd.ctl.v3.routes import route_of
-from pyetcd.v3.messages import DecodeError, Message
+from pyetcd.protocol.messages import DecodeError, Message
 
 DEFAULT_ENDPOINTS: Final = ("127.0.0.1:2379",)
 _BAD_LOGINS: Final = (

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 import click
 
+from pyetcd.base.parsers.folder import as_folder
 from pyetcd.ctl.grammar import GoCommand, switch
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.bulk import Batch, Planned, apply, preview, preview_flags
@@ -13,9 +14,8 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.output import header_of, quoted
 from pyetcd.ctl.v3.transactions import MAX_OPERATIONS, parts, read_keys
-from pyetcd.parsers.folder import as_folder
-from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.kv import KeyValue
 
 _OVERWRITE: Final = switch("--overwrite", text="also replace existing keys")
 _LITERAL: Final = switch("--literal", text="use both names exactly as typed, not as folders")

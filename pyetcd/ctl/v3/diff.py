@@ -6,6 +6,7 @@ from typing import Final
 
 import click
 
+from pyetcd.base.parsers.folder import as_folder
 from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.ctl.grammar import GoCommand, arguments, past_time
 from pyetcd.ctl.settings import Settings, pass_settings
@@ -15,10 +16,14 @@ from pyetcd.ctl.v3.differences import value_diff
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.moment import EXAMPLES, NO_PAST, find_revision, not_offered, origin_text
 from pyetcd.ctl.v3.output import key_text, quoted, show
-from pyetcd.parsers.folder import as_folder
-from pyetcd.v3.messages.history import CompareRequest, CompareResponse, Difference, HistoryEvent
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
+from pyetcd.protocol.messages.history import (
+    CompareRequest,
+    CompareResponse,
+    Difference,
+    HistoryEvent,
+)
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 
 
 @click.command("diff", cls=GoCommand)

@@ -5,7 +5,7 @@ from difflib import unified_diff
 
 from pyetcd.ctl.v3.formats import with_line_breaks
 from pyetcd.ctl.v3.output import text
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages.kv import KeyValue
 
 
 def value_diff(

@@ -11,6 +11,7 @@ from typing import Final
 
 import click
 
+from pyetcd.base.system.process import interrupted_by_signals
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
@@ -19,9 +20,8 @@ from pyetcd.ctl.v3.formats import format_of, on_one_line, problem, with_line_bre
 from pyetcd.ctl.v3.keys import note_missing
 from pyetcd.ctl.v3.merge import MARKS, has_marks, merge
 from pyetcd.ctl.v3.output import show, text
-from pyetcd.system.process import interrupted_by_signals
-from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.kv import KeyValue
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,8 @@ from typing import Any, Final, NamedTuple
 
 import click
 
+from pyetcd.base.parsers.go_duration import to_text
+from pyetcd.base.parsers.sizes import size_text
 from pyetcd.client.errors import ClientError, Refused
 from pyetcd.client.exchange import complete
 from pyetcd.client.request import EndpointRequest
@@ -38,13 +40,11 @@ from pyetcd.ctl.v3.output import (
     show_report,
     text,
 )
-from pyetcd.parsers.go_duration import to_text
-from pyetcd.parsers.sizes import size_text
-from pyetcd.v3.messages import Message, maintenance
-from pyetcd.v3.messages.cluster import MemberListRequest
-from pyetcd.v3.messages.maintenance import AlarmType, DowngradeInfo, StatusResponse
-from pyetcd.v3.messages.rpc import RangeRequest
-from pyetcd.v3.messages.slow_requests import SlowRequest, SlowRequestsRequest
+from pyetcd.protocol.messages import Message, maintenance
+from pyetcd.protocol.messages.cluster import MemberListRequest
+from pyetcd.protocol.messages.maintenance import AlarmType, DowngradeInfo, StatusResponse
+from pyetcd.protocol.messages.rpc import RangeRequest
+from pyetcd.protocol.messages.slow_requests import SlowRequest, SlowRequestsRequest
 
 _CLUSTER: Final = switch("--cluster", text="use the endpoints that the members advertise")
 # The key that a health check reads. Any key will do, because the read only tests for a quorum.

@@ -16,10 +16,10 @@ from pyetcd.ctl.v3.differences import value_diff
 from pyetcd.ctl.v3.moment import EXAMPLES, find_revision, not_offered, origin_text
 from pyetcd.ctl.v3.output import header_of, key_text, show, text
 from pyetcd.ctl.v3.transactions import read_each
-from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.history import ChangesRequest, ChangesResponse, HistoryEvent
-from pyetcd.v3.messages.kv import Event, EventType, KeyValue
-from pyetcd.v3.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
+from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.history import ChangesRequest, ChangesResponse, HistoryEvent
+from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
+from pyetcd.protocol.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
 
 
 @click.command("history", cls=GoCommand)

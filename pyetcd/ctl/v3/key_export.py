@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from pyetcd.base.system.files import descriptor_of, flush_file, private_opener
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
@@ -14,7 +15,6 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.transactions import read_keys
-from pyetcd.system.files import descriptor_of, flush_file, private_opener
 from pyetcd.v3.key_files.writing import is_yaml_name, to_text
 
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import click
 
+from pyetcd.base.parsers.go_duration import parse_duration
 from pyetcd.client.errors import ClientError
 from pyetcd.ctl.grammar import (
     GoCommand,
@@ -33,9 +34,8 @@ from pyetcd.ctl.v3.output import (
     show_keys,
     text,
 )
-from pyetcd.parsers.go_duration import parse_duration
-from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.kv import KeyValue
 
 PREFIX: Final = switch("--prefix", text="select all keys with this prefix")
 FROM_KEY: Final = switch("--from-key", text="select all keys greater than or equal to this one")
@@ -142,7 +142,7 @@ async def read_ttls(cluster: ClusterClient, kvs: Iterable[KeyValue]) -> dict[int
     ttls = {0: -1}
     for lease in {kv.lease for kv in kvs} - {0}:
         # Imported late, because most commands start faster without it.
-        from pyetcd.v3.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
+        from pyetcd.protocol.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
 
         answer = await cluster.call(LeaseTimeToLiveRequest(lease), LeaseTimeToLiveResponse)
         # A lease that has expired since the keys were read has a negative TTL. Report it as 0.
@@ -230,7 +230,7 @@ def put(settings: Settings, /, args: tuple[str, ...], ttl: str | None, **flags: 
     async def action(cluster: ClusterClient) -> None:
         if seconds:
             # Imported late, because most commands start faster without it.
-            from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseGrantResponse
+            from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseGrantResponse
 
             # If the put fails, the unused lease simply expires.
             request.lease = (await cluster.call(LeaseGrantRequest(seconds), LeaseGrantResponse)).ID

@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from pyetcd.base.parsers.units import SECOND, parse_time
 from pyetcd.client.errors import Attempt, ClientError, Refused, Unavailable
 from pyetcd.client.reasons import closed
 from pyetcd.ctl.grammar import GoGroup, arguments, switch
@@ -23,9 +24,8 @@ from pyetcd.ctl.v3.connection import (
     with_cluster,
 )
 from pyetcd.ctl.v3.output import LeaseId, go_fields, header_fields, header_of, show, show_json, text
-from pyetcd.parsers.units import SECOND, parse_time
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import (
     LeaseGrantRequest,
     LeaseGrantResponse,
     LeaseLeasesRequest,
@@ -34,7 +34,7 @@ from pyetcd.v3.messages.lease import (
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.rpc import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
     LeaseLeasesResponse,

@@ -5,15 +5,15 @@ from typing import Final
 
 import click
 
+from pyetcd.base.parsers.folder import as_folder
+from pyetcd.base.step_size import StepSize
 from pyetcd.ctl.grammar import GoCommand
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.ctl.v3.output import key_text, show
-from pyetcd.parsers.folder import as_folder
-from pyetcd.step_size import StepSize
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
 
 # Keys per read request, kept low because all but the first key read from a subfolder are discarded.
 _PAGE_KEYS: Final[StepSize] = 200

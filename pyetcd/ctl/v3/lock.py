@@ -24,8 +24,8 @@ from pyetcd.ctl.v3.output import show_keys
 from pyetcd.ctl.v3.program import describe_end, run_program
 from pyetcd.ctl.v3.quiet import without_warnings
 from pyetcd.ctl.v3.supervision import run_supervised
-from pyetcd.v3.messages.election import LeaderRequest, LeaderResponse
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+from pyetcd.protocol.messages.election import LeaderRequest, LeaderResponse
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
 
 _TTL_SECONDS: Final = 60
 # etcdctl's exit code when the program was killed by a signal

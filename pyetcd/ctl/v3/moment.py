@@ -6,11 +6,11 @@ from typing import Final, NamedTuple
 
 import click
 
+from pyetcd.base.parsers.moment import parse_moment, seconds_ago, show_moment, show_with_offset
 from pyetcd.client.errors import NotEtcd, Refused, has_hint
 from pyetcd.ctl.settings import Failed
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
-from pyetcd.parsers.moment import parse_moment, seconds_ago, show_moment, show_with_offset
-from pyetcd.v3.messages.history import HistoryEvent, MomentRequest, MomentResponse
+from pyetcd.protocol.messages.history import HistoryEvent, MomentRequest, MomentResponse
 
 EXAMPLES: Final = '14:30, "yesterday 14:30", 2026-05-01T12:00, "10 minutes ago" or a revision'
 # The error message and hint to print if the server does not support `diff` or `revert`

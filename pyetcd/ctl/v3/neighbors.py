@@ -6,12 +6,12 @@ from typing import Final
 
 import click
 
+from pyetcd.base.parsers.folder import as_folder
 from pyetcd.client.errors import Refused
 from pyetcd.ctl.v3.arguments import selected
 from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.ctl.v3.output import counted, quoted
-from pyetcd.parsers.folder import as_folder
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
 
 _SHOWN_KEYS: Final = 5
 

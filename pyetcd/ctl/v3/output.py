@@ -17,9 +17,9 @@ import click
 
 from pyetcd.ctl.settings import Failed, Settings
 from pyetcd.ctl.v3.connection import Exit, failure
-from pyetcd.errors import go_json
-from pyetcd.v3.messages import Message, rpc
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages import Message, rpc
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.v2_errors import go_json
 
 # The names and values printed in the `fields` format
 Fields: TypeAlias = Iterable[tuple[str, object]]

@@ -6,6 +6,7 @@ from typing import Final
 
 import click
 
+from pyetcd.base.parsers.folder import as_folder
 from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.ctl.grammar import GoCommand, past_time, switch
 from pyetcd.ctl.settings import Settings
@@ -20,15 +21,14 @@ from pyetcd.ctl.v3.neighbors import neighbor_ranges, warn_about
 from pyetcd.ctl.v3.output import counted, header_of, key_text, quoted, show
 from pyetcd.ctl.v3.transactions import read_each
 from pyetcd.ctl.v3.undo import lacks_undo, parse_revisions, undo_command
-from pyetcd.parsers.folder import as_folder
-from pyetcd.v3.messages.history import (
+from pyetcd.protocol.messages.history import (
     ChangesRequest,
     ChangesResponse,
     Outcome,
     RevertRequest,
     RevertResponse,
 )
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
 
 _REASONS: Final = {
     Outcome.LEASE_ENDED: "its lease has ended",

@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from pyetcd.v3.messages import Message, rpc
+from pyetcd.protocol.messages import Message, rpc
 
 
 class Route(NamedTuple):

@@ -6,13 +6,13 @@ from typing import Final
 
 import click
 
+from pyetcd.base.parsers.sizes import size_text
 from pyetcd.ctl.grammar import GoCommand, arguments, number, string, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
 from pyetcd.ctl.v3.connection import Exit, bad_arguments, hint_for
 from pyetcd.ctl.v3.endpoint import ask_endpoints
 from pyetcd.ctl.v3.output import go_fields, quoted, show_json, show_table, unsupported
-from pyetcd.parsers.sizes import size_text
-from pyetcd.v3.messages.top import FIGURES, TopRequest, TopResponse, TopRow
+from pyetcd.protocol.messages.top import FIGURES, TopRequest, TopResponse, TopRow
 
 # Maps each --sort-by value to its field.
 _ORDERS: Final = {name.removesuffix("_bytes"): name for name in FIGURES}

@@ -3,12 +3,12 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
+from pyetcd.base.step_size import StepSize
 from pyetcd.ctl.v3.arguments import selected
 from pyetcd.ctl.v3.connection import ClusterClient, failure
 from pyetcd.ctl.v3.output import quoted
-from pyetcd.step_size import StepSize
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import (
     Compare,
     RangeRequest,
     RangeResponse,

@@ -15,7 +15,7 @@ from pyetcd.ctl.v3.connection import ClusterClient, Exit, bad_arguments, failure
 from pyetcd.ctl.v3.keys import delete, get, put, put_request, range_request
 from pyetcd.ctl.v3.output import show_keys
 from pyetcd.ctl.v3.words import split_words, unquoted
-from pyetcd.v3.messages import rpc
+from pyetcd.protocol.messages import rpc
 
 T = TypeVar("T")
 

@@ -1,4 +1,4 @@
-"""The `ui` command, which runs the server in `pyetcd/ui/local`."""
+"""The `ui` command, which runs the server in `pyetcd/ctl/local_ui`."""
 
 import asyncio
 from contextlib import AsyncExitStack, suppress
@@ -7,12 +7,12 @@ from typing import Final
 
 import click
 
-from pyetcd.certificates.parsing import read_common_name
+from pyetcd.base.certificates.parsing import read_common_name
+from pyetcd.base.system.process import interrupted_by_signals
 from pyetcd.client.errors import Unavailable
 from pyetcd.ctl.grammar import GoCommand, arguments, number, switch
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, with_cluster
-from pyetcd.system.process import interrupted_by_signals
 
 
 @click.command("ui", cls=GoCommand)
@@ -39,8 +39,8 @@ COMMANDS: Final = (ui,)
 
 async def _serve(cluster: ClusterClient, *, port: int, opens_browser: bool) -> None:
     # Imported lazily, so that --help and completion do not load the server.
+    from pyetcd.ctl.local_ui import browser, members, server
     from pyetcd.http import ListenError
-    from pyetcd.ui.local import browser, members, server
 
     settings, endpoints = cluster.settings, cluster.endpoints
     for endpoint in endpoints.urls:

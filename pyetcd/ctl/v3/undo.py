@@ -6,14 +6,14 @@ from collections.abc import Iterable, Iterator
 from itertools import groupby
 from typing import Final
 
+from pyetcd.base.parsers.folder import as_folder
 from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.ctl.settings import Settings
 from pyetcd.ctl.shell import key_command, quote
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.connection import bad_arguments
 from pyetcd.ctl.v3.moment import lacks_method
-from pyetcd.parsers.folder import as_folder
-from pyetcd.v3.messages.history import MAX_UNDONE_REVISIONS
+from pyetcd.protocol.messages.history import MAX_UNDONE_REVISIONS
 
 _RANGE: Final = re.compile(r" *([1-9][0-9]{,17})(?:-([1-9][0-9]{,17}))? *")
 # Matches credentials in a list of endpoints, where the scheme is optional.

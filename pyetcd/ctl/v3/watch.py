@@ -34,8 +34,8 @@ from pyetcd.ctl.v3.output import (
 from pyetcd.ctl.v3.program import describe_end, run_program
 from pyetcd.ctl.v3.quiet import without_warnings
 from pyetcd.ctl.v3.words import split_words
-from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.kv import Event, EventType, KeyValue
+from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
 
 # How long the interactive `progress` command waits for each watch to catch up
 _PROGRESS_SECONDS: Final = 5.0

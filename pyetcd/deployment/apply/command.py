@@ -8,6 +8,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from pyetcd.base.parsers.moment import parse_moment
+from pyetcd.base.parsers.revision_bump import DEFAULT_BUMP, parse_bump
+from pyetcd.base.parsers.units import SECOND, parse_time
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.connections import Connections
 from pyetcd.deployment.apply.desired import check_folder, choose_program, is_s3, read_desired
@@ -19,9 +22,6 @@ from pyetcd.deployment.command import Parser, run_command
 from pyetcd.deployment.draft import locked
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.layout import DEFAULT_DIR, find_cluster
-from pyetcd.parsers.moment import parse_moment
-from pyetcd.parsers.revision_bump import DEFAULT_BUMP, parse_bump
-from pyetcd.parsers.units import SECOND, parse_time
 
 USAGE: Final = f"""\
 usage: pyetcd apply [--source PATH]

@@ -9,11 +9,11 @@ from pathlib import Path, PurePosixPath
 from tempfile import TemporaryFile
 from typing import IO
 
+from pyetcd.backup.move import LogEnd, find_complete, read_log_end
 from pyetcd.deployment import settings
 from pyetcd.deployment.apply.desired import data_dir_of, wal_dir_of
 from pyetcd.deployment.apply.remote import StepFailed
 from pyetcd.deployment.apply.rollout import Rollout
-from pyetcd.maintenance.move import LogEnd, find_complete, read_log_end
 
 
 def fetch_logs(rollout: Rollout, parent: Path) -> list[LogEnd]:

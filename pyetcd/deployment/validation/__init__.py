@@ -12,6 +12,8 @@ import logging
 import posixpath
 from collections.abc import Container, Mapping
 
+from pyetcd.base.parsers.redaction import redacted_value
+from pyetcd.base.system.logs import one_line
 from pyetcd.config import IN_MEMORY, ConfigError
 from pyetcd.config.command_line import read
 from pyetcd.config.config import config_from
@@ -19,8 +21,6 @@ from pyetcd.deployment import InitError
 from pyetcd.deployment.layout import HOME
 from pyetcd.deployment.settings import BACKUP_DIR
 from pyetcd.deployment.validation import names, paths, values
-from pyetcd.parsers.redaction import redacted_value
-from pyetcd.system.logs import one_line
 
 
 def validate(variables: Mapping[str, str], in_use: Container[tuple[str, str]] = ()) -> list[str]:

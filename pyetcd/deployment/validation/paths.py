@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping
 from difflib import get_close_matches
 from typing import Final
 
+from pyetcd.base.parsers.backup_location import S3Url, parse_backup_location
+from pyetcd.base.system.log_outputs import JOURNAL, STREAMS
 from pyetcd.config import IN_MEMORY
 from pyetcd.config.flags import FLAGS, ROOT_PASSWORD_FILE_VARIABLE
 from pyetcd.config.logging import output_named
 from pyetcd.deployment.layout import HOME
 from pyetcd.deployment.settings import BACKUP_DIR
-from pyetcd.parsers.backup_location import S3Url, parse_backup_location
-from pyetcd.system.log_outputs import JOURNAL, STREAMS
 
 _FILES: Final = frozenset(
     (

@@ -7,11 +7,11 @@ from contextlib import suppress
 from ipaddress import IPv4Address
 from typing import Final
 
+from pyetcd.base.parsers.units import parse_size
+from pyetcd.base.parsers.urls import UrlError, address, is_unix, parse_url_list, parse_urls_map
+from pyetcd.base.system.logs import LevelsError, parse_package_levels
 from pyetcd.config.command_line import Settings, parse_number, parse_seconds
 from pyetcd.config.flags import FLAGS, Kind
-from pyetcd.parsers.units import parse_size
-from pyetcd.parsers.urls import UrlError, address, is_unix, parse_url_list, parse_urls_map
-from pyetcd.system.logs import LevelsError, parse_package_levels
 
 # The plausible values of each flag. Others usually lack a unit, or have the wrong one.
 _RANGES: Final = {

@@ -15,13 +15,14 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from pyetcd.errors import go_json
-from pyetcd.parsers.urls import Urls, without_credentials
+from pyetcd.base.parsers.urls import Urls, without_credentials
+from pyetcd.base.system.logs import NOTICE
+from pyetcd.moved import logger_name
+from pyetcd.protocol.v2_errors import go_json
 from pyetcd.server.used_feature import UNRECORDED_VERSION, UsedFeature
-from pyetcd.system.logs import NOTICE
 from pyetcd.version import major_minor
 
-log = logging.getLogger("pyetcd.server.membership")
+log = logging.getLogger(logger_name(__name__))
 
 MAX_ID: Final = 2**64 - 1
 # The largest ID that JavaScript, and jq before 1.7, can read from JSON without losing precision.

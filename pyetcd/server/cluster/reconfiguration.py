@@ -8,6 +8,7 @@ member may also be reachable only through a relay, which must then stay, even if
 import logging
 from collections.abc import Iterable, Mapping, Set
 
+from pyetcd.moved import logger_name
 from pyetcd.server.cluster.membership import (
     Member,
     NotEnoughStartedMembers,
@@ -24,7 +25,7 @@ from pyetcd.server.commands import (
 )
 from raft.transport.relay_removal import Links, find_essential_link
 
-log = logging.getLogger("pyetcd.server.reconfiguration")
+log = logging.getLogger(logger_name(__name__))
 
 
 def check_change(change: MemberChange, members: Iterable[Member], connected: Set[int]) -> None:

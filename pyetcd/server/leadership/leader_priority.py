@@ -12,10 +12,11 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
+from pyetcd.moved import logger_name
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.version import VERSION
 
-log = logging.getLogger("pyetcd.server.leader_priority")
+log = logging.getLogger(logger_name(__name__))
 
 # A member must be healthy for this many election timeouts before it is made the leader.
 WAIT_ELECTION_TIMEOUTS: Final = 5

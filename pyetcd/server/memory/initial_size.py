@@ -9,9 +9,10 @@ from contextlib import suppress
 from typing import Final
 
 from pyetcd.config import Config
+from pyetcd.moved import logger_name
 from pyetcd.server.memory.plan import Plan
 
-log = logging.getLogger("pyetcd.server.initial_size")
+log = logging.getLogger(logger_name(__name__))
 
 NAME: Final = "initial-size"
 

@@ -8,7 +8,7 @@ usual deadline applies.
 from collections import deque
 from collections.abc import Callable
 
-from pyetcd.scheduler import Client
+from pyetcd.base.scheduler import Client
 from pyetcd.server.commands import encode
 from pyetcd.server.memory.budget import TOO_MANY_REQUESTS, OverBudget, StateBudget
 from pyetcd.server.requests.waiters import Proposal

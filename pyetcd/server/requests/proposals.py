@@ -27,8 +27,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar, cast
 
-from pyetcd.errors import EtcdError, NotSent, RaftInternal
-from pyetcd.scheduler import Client, Scheduler
+from pyetcd.base.scheduler import Client, Scheduler
+from pyetcd.base.system import real_time as time
+from pyetcd.moved import logger_name
+from pyetcd.protocol.v2_errors import EtcdError, NotSent, RaftInternal
 from pyetcd.server.cluster.membership import NOT_UNDERSTOOD, LearnerNotReady, MembershipError
 from pyetcd.server.commands import Command, MemberChange, config_change, encode
 from pyetcd.server.interfaces import Peers, RaftNode
@@ -39,7 +41,6 @@ from pyetcd.server.requests.slow_requests import SlowRequests
 from pyetcd.server.requests.timeouts import Timeouts
 from pyetcd.server.requests.waiters import Done, Place, Proposal, Result, Waiter
 from pyetcd.server.serving import BEHIND, LEADERLESS, Selection
-from pyetcd.system import real_time as time
 from raft import (
     CONFIG,
     LEARNER_BEHIND,
@@ -53,7 +54,7 @@ from raft import (
     encode_change,
 )
 
-log = logging.getLogger("pyetcd.server.proposals")
+log = logging.getLogger(logger_name(__name__))
 
 SWEEP_SECONDS: Final = 0.25
 # How long requests wait on a member that has lost its quorum. Long enough to cover an election.

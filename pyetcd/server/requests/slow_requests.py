@@ -11,13 +11,14 @@ from collections.abc import Callable, Mapping
 from enum import Enum
 from typing import Final, NamedTuple
 
+from pyetcd.base.scheduler import Client
 from pyetcd.http import Request
-from pyetcd.scheduler import Client
+from pyetcd.moved import logger_name
 from pyetcd.server.interfaces import RaftNode
 from pyetcd.server.requests.request_ids import RequestIds
 from pyetcd.server.requests.waiters import Done, Proposal, Result, Waiter
 
-log = logging.getLogger("pyetcd.server.slow_requests")
+log = logging.getLogger(logger_name(__name__))
 
 # The maximum and minimum scan interval. A request is only tracked after waiting a whole interval.
 LOOK_SECONDS: Final = 0.1

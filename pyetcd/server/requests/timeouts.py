@@ -2,7 +2,7 @@
 
 import asyncio
 
-from pyetcd.errors import RaftInternal
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.interfaces import Peers, RaftNode
 
 

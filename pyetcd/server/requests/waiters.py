@@ -4,7 +4,7 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Any, TypeAlias
 
-from pyetcd.scheduler import Client
+from pyetcd.base.scheduler import Client
 from pyetcd.server.commands import Command
 from pyetcd.server.memory.budget import StateBudget
 

@@ -41,13 +41,14 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol
 
 from pyetcd.config import Config
+from pyetcd.moved import logger_name
 from pyetcd.server.apply import Applier
 from pyetcd.server.cluster.membership import IdNotFound, LearnerNotReady, Membership, member_id
 from pyetcd.server.commands import ReplaceMember
 from pyetcd.server.interfaces import Peers
 from pyetcd.server.requests.waiters import Done, Result
 
-log = logging.getLogger("pyetcd.server.replacement")
+log = logging.getLogger(logger_name(__name__))
 
 # Prefixes of the responses to a replacement request. LATER and REFUSED are followed by a reason.
 ACCEPTED: Final = "accepted"

@@ -5,9 +5,9 @@ from typing import Any, Final
 
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import Sender, Target
+from pyetcd.base.parsers.urls import without_credentials
 from pyetcd.http import Request
 from pyetcd.http.json_body import BadBody, read_field, to_text, to_texts
-from pyetcd.parsers.urls import without_credentials
 from pyetcd.v2 import commands
 
 APPLIED: Final = dict.fromkeys(commands.AUTH_CHANGES, Audit.ADMIN)

@@ -10,7 +10,7 @@ import logging
 from typing import Final
 
 from pyetcd.audit.log import AuditLog
-from pyetcd.authentication.passwords import Passwords
+from pyetcd.base.passwords import Passwords
 from pyetcd.http import Handler, Request
 from pyetcd.http.json_body import answer_message
 from pyetcd.v2.api.sessions import Rights, Sessions, Users

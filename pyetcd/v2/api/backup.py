@@ -8,9 +8,9 @@ format, so its checksums show whether it is complete.
 from collections.abc import Iterator
 from typing import Final
 
-from pyetcd.errors import EtcdError
 from pyetcd.http import Request
 from pyetcd.http.json_body import answer_message
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.server.server import MemberServer
 from pyetcd.v2.api.long_answer import answer_in_pieces
 from pyetcd.v2.store import Store

@@ -11,17 +11,17 @@ confirm its leadership. This is the hot path, so we avoid creating a task or fut
 from functools import partial
 from typing import Final, Protocol
 
-from pyetcd.errors import EtcdError, Unauthorized
+from pyetcd.base.scheduler import Client, Scheduler
+from pyetcd.base.step_size import StepSize
 from pyetcd.http import JSON_HEAD, Handler, Request
 from pyetcd.http import error as respond_with_error
 from pyetcd.http.long_form import decode_first, is_long
 from pyetcd.http.response import TOO_MANY_REQUESTS
-from pyetcd.scheduler import Client, Scheduler
+from pyetcd.protocol.v2_errors import EtcdError, Unauthorized
 from pyetcd.server.commands import Command
 from pyetcd.server.memory.sizes import text_size
 from pyetcd.server.requests.proposals import ReadDone
 from pyetcd.server.requests.waiters import Done, PermissionsChanged, Result
-from pyetcd.step_size import StepSize
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import answer_in_pieces
 from pyetcd.v2.api.parameters import (

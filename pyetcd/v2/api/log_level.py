@@ -2,9 +2,9 @@
 
 import logging
 
+from pyetcd.base.system.logs import NOTICE, PACKAGES, LevelsError, parse_level
 from pyetcd.http import Request
 from pyetcd.http.json_body import BadBody, answer_message, read_field, to_text
-from pyetcd.system.logs import NOTICE, PACKAGES, LevelsError, parse_level
 
 log = logging.getLogger(__name__)
 

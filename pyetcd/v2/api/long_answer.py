@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 
+from pyetcd.base.scheduler import Scheduler, Work, in_pieces
 from pyetcd.http import Request, StreamedResponse
-from pyetcd.scheduler import Scheduler, Work, in_pieces
 from pyetcd.server.memory.readers import Pin, must_give_way
 
 

@@ -10,9 +10,9 @@ import re
 from functools import partial
 from typing import Final
 
+from pyetcd.base.parsers.urls import UrlError, Urls, parse_urls
 from pyetcd.http import JSON_HEAD, Request, error
 from pyetcd.http.json_body import BadBody, answer_message, read_field, to_texts
-from pyetcd.parsers.urls import UrlError, Urls, parse_urls
 from pyetcd.server.cluster.membership import (
     IdExists,
     IdNotFound,

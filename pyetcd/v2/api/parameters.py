@@ -8,7 +8,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from pyetcd.errors import (
+from pyetcd.http import Fields, FormError, Request, read_form
+from pyetcd.http.form import FORM_TYPE, unquote_field
+from pyetcd.protocol.v2_errors import (
     IndexNotANumber,
     InvalidField,
     InvalidForm,
@@ -17,8 +19,6 @@ from pyetcd.errors import (
     RefreshValue,
     TTLNotANumber,
 )
-from pyetcd.http import Fields, FormError, Request, read_form
-from pyetcd.http.form import FORM_TYPE, unquote_field
 
 _BOOLEANS: Final[Mapping[bytes, bool]] = {
     **dict.fromkeys((b"1", b"t", b"T", b"TRUE", b"true", b"True"), True),

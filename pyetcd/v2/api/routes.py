@@ -9,12 +9,12 @@ from pyetcd.audit.applied import record_applied
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.http import HttpAudit
 from pyetcd.audit.log import AuditLog
-from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V2_IS_OPEN
-from pyetcd.authentication.passwords import Passwords
-from pyetcd.errors import EtcdError, RaftInternal
+from pyetcd.base.passwords import Passwords
 from pyetcd.http import JSON_HEAD, Handler, Request, Route
 from pyetcd.monitoring.activity import Activity
 from pyetcd.monitoring.metric import Metric
+from pyetcd.protocol.open_access import GUESTS_ARE_ADMITTED, V2_IS_OPEN
+from pyetcd.protocol.v2_errors import EtcdError, RaftInternal
 from pyetcd.server.server import MemberServer
 from pyetcd.v2.api.audit import APPLIED, V2Describer, command_targets
 from pyetcd.v2.api.authentication import Guard

@@ -16,7 +16,7 @@ from typing import Final, Generic, Protocol, TypeVar
 
 from pyetcd.audit.log import AuditLog, Sender
 from pyetcd.audit.notices import INCORRECT_PASSWORD, UNKNOWN_USER, V2_LOGIN
-from pyetcd.authentication.passwords import Passwords, hash_and_requester
+from pyetcd.base.passwords import Passwords, hash_and_requester
 from pyetcd.http import Handler, Request
 
 log = logging.getLogger(__name__)

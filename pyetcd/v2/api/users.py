@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
-from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V3_IS_OPEN
-from pyetcd.authentication.passwords import hash_and_requester
-from pyetcd.errors import go_json
+from pyetcd.base.passwords import hash_and_requester
 from pyetcd.http import JSON_HEAD, FormError, Handler, Request, method_not_allowed, read_form
 from pyetcd.http.json_body import BadBody, answer_message, fields_of, read_value, to_text, to_texts
+from pyetcd.protocol.open_access import GUESTS_ARE_ADMITTED, V3_IS_OPEN
+from pyetcd.protocol.v2_errors import go_json
 from pyetcd.server.memory.budget import OverBudget
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.server.requests.waiters import PermissionsChanged, Result

@@ -15,12 +15,12 @@ from functools import partial
 from itertools import tee
 from typing import Final
 
-from pyetcd.errors import EtcdError
+from pyetcd.base.scheduler import Scheduler, Work
+from pyetcd.base.step_size import StepSize
 from pyetcd.http import LAST_CHUNK, Request, StreamedResponse, chunk, error
 from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES
 from pyetcd.http.response import TOO_MANY_REQUESTS
-from pyetcd.scheduler import Scheduler, Work
-from pyetcd.step_size import StepSize
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import send_pieces
 from pyetcd.v2.api.parameters import Parameters

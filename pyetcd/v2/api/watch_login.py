@@ -2,8 +2,8 @@
 
 from typing import Protocol
 
+from pyetcd.base.scheduler import Scheduler
 from pyetcd.http import Request
-from pyetcd.scheduler import Scheduler
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.sessions import read_credential
 from pyetcd.v2.store import Event

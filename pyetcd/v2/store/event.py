@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from mypy_extensions import mypyc_attr
 
-from pyetcd.errors import SMALL_CHARACTERS, escape
+from pyetcd.protocol.v2_errors import SMALL_CHARACTERS, escape
 from pyetcd.v2.store.node import KeyNode
 
 GET = "get"

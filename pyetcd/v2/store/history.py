@@ -7,7 +7,7 @@ therefore follows from its index, and the oldest retained index is the same on e
 from collections.abc import Iterator
 from typing import Final
 
-from pyetcd.errors import EventIndexCleared
+from pyetcd.protocol.v2_errors import EventIndexCleared
 from pyetcd.v2.store.event import Event
 
 # The number of events that are kept. It must match etcd, because clients rely on this number.

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from heapq import merge
 from itertools import islice
 
-from pyetcd.errors import SMALL_CHARACTERS
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.v2_errors import SMALL_CHARACTERS
 from pyetcd.v2.store.event import GET
 from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.store.tree import Tree

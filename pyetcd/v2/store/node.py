@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from mypy_extensions import mypyc_attr
 
-from pyetcd.errors import SMALL_CHARACTERS, escape, escape_in_pieces
+from pyetcd.protocol.v2_errors import SMALL_CHARACTERS, escape, escape_in_pieces
 from pyetcd.server.memory.sizes import overcount, text_size
 from pyetcd.v2.store.go_json import time_text, ttl_seconds
 

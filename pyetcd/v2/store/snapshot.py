@@ -21,7 +21,7 @@ from typing import Any
 
 import msgpack
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 from pyetcd.v2.store.event import REMOVALS, WRITES, Event
 from pyetcd.v2.store.history import CAPACITY, EventHistory
 from pyetcd.v2.store.node import Expiration, KeyNode

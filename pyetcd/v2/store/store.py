@@ -13,7 +13,9 @@ on an existing key.
 import json
 from collections.abc import Callable, Iterable, Iterator
 
-from pyetcd.errors import (
+from pyetcd.base.scheduler import Steps, finish
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.v2_errors import (
     CompareFailed,
     DirectoryNotEmpty,
     EtcdError,
@@ -22,9 +24,7 @@ from pyetcd.errors import (
     NotFile,
     RootReadOnly,
 )
-from pyetcd.scheduler import Steps, finish
 from pyetcd.server.memory.readers import Pin
-from pyetcd.step_size import StepSize
 from pyetcd.v2.store.event import (
     COMPARE_AND_DELETE,
     COMPARE_AND_SWAP,

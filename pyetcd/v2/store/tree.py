@@ -10,9 +10,9 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, repeat
 from typing import Final
 
-from pyetcd.errors import EtcdError, InvalidField, KeyNotFound, NotDirectory
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.v2_errors import EtcdError, InvalidField, KeyNotFound, NotDirectory
 from pyetcd.server.expiration_queue import ExpirationQueue
-from pyetcd.step_size import StepSize
 from pyetcd.v2.store.node import KeyNode, parent_path
 from pyetcd.v2.store.pins import Pins
 

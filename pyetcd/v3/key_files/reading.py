@@ -4,11 +4,11 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from pyetcd.parsers.folder import as_folder
+from pyetcd.base.parsers.folder import as_folder
+from pyetcd.protocol.messages import DecodeError
+from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.v3.key_files.documents import InvalidFile, Node, Steps, excerpt, from_base64, parse
 from pyetcd.v3.key_files.writing import escaped_name, is_yaml_name
-from pyetcd.v3.messages import DecodeError
-from pyetcd.v3.messages.kv import KeyValue
 
 # Aliases and long folder names can make a small file expand without bound, so the total size of its
 # keys and values is limited to `_FREE_BYTES` plus `_GROWTH` times the size of the file. Each item

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages.kv import KeyValue
 
 # The characters that YAML allows without escaping
 _PLAIN_LINES: Final = re.compile(

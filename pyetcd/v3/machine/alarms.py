@@ -8,9 +8,9 @@ from typing import Any, NamedTuple
 
 import msgpack
 
+from pyetcd.protocol.messages.maintenance import AlarmType
+from pyetcd.protocol.v3_errors import CORRUPT, NO_SPACE, V3Error
 from pyetcd.server.declarations import ANY_ALARM, NO_ALARM, CommandRow
-from pyetcd.v3.errors import CORRUPT, NO_SPACE, V3Error
-from pyetcd.v3.messages.maintenance import AlarmType
 
 
 class Alarm(NamedTuple):

@@ -10,17 +10,17 @@ from itertools import islice
 from operator import attrgetter
 from typing import Final
 
-from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
-from pyetcd.v3.machine.permissions import KeyRange, KeyRanges
-from pyetcd.v3.messages.browse import (
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages.browse import (
     Child,
     ChildrenRequest,
     ChildrenResponse,
     OutlineResponse,
     UsageResponse,
 )
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.v3_errors import INVALID_ARGUMENT, V3Error
+from pyetcd.v3.machine.permissions import KeyRange, KeyRanges
 from pyetcd.v3.store.keys import Keys, end_of_prefix
 from pyetcd.v3.store.version import Version, without_value
 

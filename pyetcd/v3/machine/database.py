@@ -26,19 +26,19 @@ from typing import Final, NamedTuple
 
 import msgpack
 
-from pyetcd.bbolt import Database, DatabaseWriter, Row
-from pyetcd.scheduler import finish
+from pyetcd.base.bbolt import Database, DatabaseWriter, Row
+from pyetcd.base.scheduler import finish
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages.auth import Permission as StoredPermission
+from pyetcd.protocol.messages.auth import Role, UserAddOptions
+from pyetcd.protocol.messages.auth import User as StoredUser
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.storage import StoredLease
+from pyetcd.protocol.messages.wire import read_text
 from pyetcd.server.apply import SNAPSHOT_FORMAT
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.tables import Table
-from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.users import Permission, User, V3Auth
-from pyetcd.v3.messages.auth import Permission as StoredPermission
-from pyetcd.v3.messages.auth import Role, UserAddOptions
-from pyetcd.v3.messages.auth import User as StoredUser
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.storage import StoredLease
-from pyetcd.v3.messages.wire import read_text
 from pyetcd.v3.store import FrozenStore, Store
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS, Lease
 from pyetcd.v3.store.version import Version

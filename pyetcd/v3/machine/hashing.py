@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 from zlib import crc32
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 from pyetcd.v3.store import FrozenStore
 
 # The number of bytes hashed per step (about 1 ms of work)

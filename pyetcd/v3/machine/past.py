@@ -7,11 +7,8 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Final
 
-from pyetcd.step_size import StepSize
-from pyetcd.v3.machine.commands import Revert, Undo
-from pyetcd.v3.machine.permissions import KeyRanges
-from pyetcd.v3.machine.revision_times import RevisionTimes
-from pyetcd.v3.messages.history import (
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages.history import (
     ChangesRequest,
     CompareRequest,
     Difference,
@@ -20,7 +17,10 @@ from pyetcd.v3.messages.history import (
     Reverted,
     RevertResponse,
 )
-from pyetcd.v3.messages.kv import EventType
+from pyetcd.protocol.messages.kv import EventType
+from pyetcd.v3.machine.commands import Revert, Undo
+from pyetcd.v3.machine.permissions import KeyRanges
+from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
 from pyetcd.v3.store.version import Version, without_value

@@ -4,24 +4,24 @@ from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
-from pyetcd.v3.errors import PERMISSION_REFUSED, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.auth_service import AuthRoleGetRequest, AuthUserGetRequest
-from pyetcd.v3.messages.history import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.auth_service import AuthRoleGetRequest, AuthUserGetRequest
+from pyetcd.protocol.messages.history import (
     RevertRequest,
 )
-from pyetcd.v3.messages.lease import (
+from pyetcd.protocol.messages.lease import (
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
 )
-from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.maintenance import AlarmAction, AlarmRequest
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeRequest,
     LeaseKeepAliveRequest,
     PutRequest,
     RequestOp,
     TxnRequest,
 )
+from pyetcd.protocol.v3_errors import PERMISSION_REFUSED, V3Error
 
 # A key and a range end, as in requests: an end of b"" means a single key, and b"\0" means no limit.
 KeyRange: TypeAlias = tuple[bytes, bytes]

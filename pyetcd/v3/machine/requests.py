@@ -4,19 +4,9 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from typing import Final
 
-from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import (
-    DUPLICATE_KEY,
-    INVALID_SORT_OPTION,
-    KEY_NOT_FOUND,
-    KEY_NOT_PROVIDED,
-    LEASE_PROVIDED,
-    TOO_MANY_OPERATIONS,
-    VALUE_PROVIDED,
-    V3Error,
-)
-from pyetcd.v3.messages import DecodeError, Message
-from pyetcd.v3.messages.rpc import (
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages import DecodeError, Message
+from pyetcd.protocol.messages.rpc import (
     CompareTarget,
     DeleteRangeRequest,
     PutRequest,
@@ -26,7 +16,17 @@ from pyetcd.v3.messages.rpc import (
     SortTarget,
     TxnRequest,
 )
-from pyetcd.v3.messages.wire import MAX_DEPTH, read_field
+from pyetcd.protocol.messages.wire import MAX_DEPTH, read_field
+from pyetcd.protocol.v3_errors import (
+    DUPLICATE_KEY,
+    INVALID_SORT_OPTION,
+    KEY_NOT_FOUND,
+    KEY_NOT_PROVIDED,
+    LEASE_PROVIDED,
+    TOO_MANY_OPERATIONS,
+    VALUE_PROVIDED,
+    V3Error,
+)
 
 # The size up to which a request counts as small (well under a millisecond to decode)
 _SMALL_BYTES: Final[StepSize] = 4 << 10

@@ -11,11 +11,8 @@ from collections.abc import Generator, Iterable, Iterator
 from itertools import chain, islice
 from typing import TypeAlias
 
-from pyetcd.v3.machine.commands import Revert, Undo
-from pyetcd.v3.machine.past import STEP, Reversion
-from pyetcd.v3.machine.permissions import KeyRanges
-from pyetcd.v3.messages.history import Outcome, Reverted
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.history import Outcome, Reverted
+from pyetcd.protocol.messages.rpc import (
     Compare,
     CompareTarget,
     DeleteRangeRequest,
@@ -23,6 +20,9 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
+from pyetcd.v3.machine.commands import Revert, Undo
+from pyetcd.v3.machine.past import STEP, Reversion
+from pyetcd.v3.machine.permissions import KeyRanges
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.version import Version
 

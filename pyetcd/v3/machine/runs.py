@@ -7,7 +7,7 @@ from itertools import accumulate, pairwise
 from operator import itemgetter
 from typing import Final, TypeAlias
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 
 # A batch of runs as two delta-encoded lists: their starting revisions and their numbers
 Page: TypeAlias = tuple[list[int], list[int]]

@@ -9,12 +9,15 @@ from zlib import crc32
 
 import msgpack
 
-from pyetcd.scheduler import Steps
+from pyetcd.base.scheduler import Steps
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages.lease import LeaseRevokeRequest
+from pyetcd.protocol.messages.maintenance import AlarmType
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
+from pyetcd.protocol.v3_errors import INVALID_ARGUMENT, V3Error
 from pyetcd.server.commands import declare
 from pyetcd.server.declarations import ANY_ALARM, CORRUPT, NO_ALARM, CommandRow
 from pyetcd.server.memory.readers import Pin
-from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
 from pyetcd.v3.machine import commands
 from pyetcd.v3.machine.alarms import Alarm, check_alarms, decode_alarms, encode_alarms
 from pyetcd.v3.machine.compaction_times import CompactionTimes
@@ -29,9 +32,6 @@ from pyetcd.v3.machine.requests import (
 )
 from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.machine.users import BadAuth, V3Auth, name_size, permission_size
-from pyetcd.v3.messages.lease import LeaseRevokeRequest
-from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.deletions import Deletions
 from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL

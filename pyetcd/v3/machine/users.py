@@ -10,9 +10,8 @@ from itertools import starmap
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from pyetcd.server.memory.sizes import text_size
-from pyetcd.server.tables import Table, pack_in_steps
-from pyetcd.v3.errors import (
+from pyetcd.protocol.messages.auth import Type
+from pyetcd.protocol.v3_errors import (
     INVALID_AUTH_CHANGE,
     NO_ROOT_ROLE,
     NO_ROOT_USER,
@@ -26,8 +25,9 @@ from pyetcd.v3.errors import (
     USER_NOT_FOUND,
     V3Error,
 )
+from pyetcd.server.memory.sizes import text_size
+from pyetcd.server.tables import Table, pack_in_steps
 from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRanges
-from pyetcd.v3.messages.auth import Type
 from pyetcd.v3.store.leases import NANOSECONDS
 
 # The name of the user that must exist before auth is enabled, and of the role with all permissions

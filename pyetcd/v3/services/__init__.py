@@ -33,7 +33,7 @@ from collections.abc import Callable
 from inspect import iscoroutinefunction
 
 from pyetcd.audit.log import AuditLog
-from pyetcd.authentication.passwords import Passwords
+from pyetcd.base.passwords import Passwords
 from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.load import Load

@@ -12,12 +12,12 @@ from typing import Any, Final
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import DENIED, FAILED, OK, UNKNOWN, AuditLog, Event, Sender, Target
 from pyetcd.audit.notices import INCORRECT_PASSWORD, UNKNOWN_USER, has_notice
-from pyetcd.v3 import errors
+from pyetcd.protocol import v3_errors as errors
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import LeaseRevokeRequest, LeaseTimeToLiveRequest
+from pyetcd.protocol.messages.rpc import PutRequest, TxnResponse
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.audit_targets import has_prefix, targets_of
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import LeaseRevokeRequest, LeaseTimeToLiveRequest
-from pyetcd.v3.messages.rpc import PutRequest, TxnResponse
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.row import Effect, Row, Unchecked
 from pyetcd.v3.services.guard import Guard

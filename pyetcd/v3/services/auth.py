@@ -8,11 +8,11 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, Protocol
 
-from pyetcd.authentication.passwords import VISIBLE_BYTES, Passwords, hash_and_requester
-from pyetcd.server.commands import Command
-from pyetcd.server.permission_changes import PermissionChanges
-from pyetcd.server.requests.waiters import Done
-from pyetcd.v3.errors import (
+from pyetcd.base.passwords import VISIBLE_BYTES, Passwords, hash_and_requester
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages import auth_service as api
+from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.v3_errors import (
     AUTH_FAILED,
     AUTH_NOT_ENABLED,
     PERMISSION_NOT_GIVEN,
@@ -22,6 +22,9 @@ from pyetcd.v3.errors import (
     USER_NOT_FOUND,
     V3Error,
 )
+from pyetcd.server.commands import Command
+from pyetcd.server.permission_changes import PermissionChanges
+from pyetcd.server.requests.waiters import Done
 from pyetcd.v3.machine.commands import (
     AddRole,
     AddUser,
@@ -36,9 +39,6 @@ from pyetcd.v3.machine.commands import (
     RevokeRole,
 )
 from pyetcd.v3.machine.users import MAX_NAME_BYTES, ROOT
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages import auth_service as api
-from pyetcd.v3.messages.auth import Permission, Type
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.services.coroutines import until, until_or_cancel
 from pyetcd.v3.services.service import Context

@@ -3,10 +3,9 @@
 The methods read this member's local state, so the UI keeps working without a leader.
 """
 
-from pyetcd.v3.machine import browse
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.auth import Permission, Type
-from pyetcd.v3.messages.browse import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.browse import (
     CallerRequest,
     CallerResponse,
     ChildrenRequest,
@@ -16,7 +15,8 @@ from pyetcd.v3.messages.browse import (
     UsageRequest,
     Writing,
 )
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
+from pyetcd.v3.machine import browse
 from pyetcd.v3.services.pagination import divided_listing
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call

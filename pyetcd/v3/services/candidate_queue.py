@@ -3,7 +3,7 @@
 from bisect import bisect_left, insort
 from weakref import WeakValueDictionary
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
 

@@ -4,18 +4,18 @@ from collections import deque
 from functools import partial
 from typing import Any, Final
 
-from pyetcd.errors import EtcdError
-from pyetcd.scheduler import Work
-from pyetcd.server.server import MemberServer
-from pyetcd.server.serving import LEARNER, NOT_READY, REQUESTS
-from pyetcd.v3.errors import (
+from pyetcd.base.scheduler import Work
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.v2_errors import EtcdError
+from pyetcd.protocol.v3_errors import (
     CANCELED,
     NOT_SENT,
     NOT_SUPPORTED_BY_LEARNERS,
     V3Error,
     unavailable,
 )
-from pyetcd.v3.messages import Message
+from pyetcd.server.server import MemberServer
+from pyetcd.server.serving import LEARNER, NOT_READY, REQUESTS
 from pyetcd.v3.row import Effect, Lifetime, Row, Served, Touches
 from pyetcd.v3.services.service import Context
 from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod, charge

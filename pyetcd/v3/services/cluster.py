@@ -3,10 +3,11 @@
 from functools import partial
 from typing import Final
 
-from pyetcd.parsers.urls import UrlError, Urls, parse_urls
-from pyetcd.server.cluster import membership
-from pyetcd.server.requests.waiters import Done, Result
-from pyetcd.v3.errors import (
+from pyetcd.base.parsers.urls import UrlError, Urls, parse_urls
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages import cluster as api
+from pyetcd.protocol.messages.rpc import ResponseHeader
+from pyetcd.protocol.v3_errors import (
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,
     NOT_FOUND,
@@ -14,9 +15,8 @@ from pyetcd.v3.errors import (
     UNKNOWN,
     V3Error,
 )
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages import cluster as api
-from pyetcd.v3.messages.rpc import ResponseHeader
+from pyetcd.server.cluster import membership
+from pyetcd.server.requests.waiters import Done, Result
 from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call

@@ -24,13 +24,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from pyetcd.scheduler import Scheduler, Work
-from pyetcd.server.requests.waiters import Result
-from pyetcd.v3.errors import INVALID_TOKEN, UNKNOWN, V3Error
-from pyetcd.v3.messages import Message, Parts
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.parts import release_pins
-from pyetcd.v3.messages.rpc import (
+from pyetcd.base.scheduler import Scheduler, Work
+from pyetcd.protocol.messages import Message, Parts
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.parts import release_pins
+from pyetcd.protocol.messages.rpc import (
     Compare,
     CompareTarget,
     DeleteRangeRequest,
@@ -42,6 +40,8 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     TxnResponse,
 )
+from pyetcd.protocol.v3_errors import INVALID_TOKEN, UNKNOWN, V3Error
+from pyetcd.server.requests.waiters import Result
 from pyetcd.v3.services.candidate_queue import CandidateQueue, CandidateQueues
 from pyetcd.v3.services.coroutines import ClientLeft, Resume, as_callback, until, until_or_cancel
 from pyetcd.v3.services.guard import Login

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeAlias
 
-from pyetcd.v3.errors import CANCELED, V3Error
-from pyetcd.v3.messages import Message
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.v3_errors import CANCELED, V3Error
 from pyetcd.v3.transport.call import Call, UnaryMethod, charge
 
 # A callback that resumes the method. Its optional argument becomes the result of the `await`.

@@ -3,9 +3,9 @@
 from functools import partial
 from typing import Final
 
-from pyetcd.v3.errors import UNAVAILABLE, UNKNOWN, V3Error
-from pyetcd.v3.messages import election as api
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.messages import election as api
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.v3_errors import UNAVAILABLE, UNKNOWN, V3Error
 from pyetcd.v3.services.candidate_queue import CandidateQueue
 from pyetcd.v3.services.contention import (
     Contention,

@@ -9,11 +9,12 @@ from functools import partial
 from typing import Final, NamedTuple, Protocol, TypeVar
 
 from pyetcd.audit.log import Sender
-from pyetcd.errors import EtcdError
-from pyetcd.scheduler import Work
-from pyetcd.server.server import MemberServer
-from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import (
+from pyetcd.base.scheduler import Work
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.rpc import RangeRequest
+from pyetcd.protocol.v2_errors import EtcdError
+from pyetcd.protocol.v3_errors import (
     INVALID_TOKEN,
     OLD_AUTH_REVISION,
     PERMISSION_REFUSED,
@@ -21,10 +22,9 @@ from pyetcd.v3.errors import (
     V3Error,
     unavailable,
 )
+from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.permissions import ALL_KEYS, CLUSTER_RULES, KeyRanges, Rule
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.rpc import RangeRequest
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.row import Touches, Unchecked
 from pyetcd.v3.services.tokens import Identity, Tokens

@@ -3,10 +3,10 @@
 from functools import partial
 from typing import Final
 
+from pyetcd.protocol.messages.health import HealthCheckRequest, HealthCheckResponse, ServingStatus
+from pyetcd.protocol.v3_errors import UNKNOWN_SERVICE, V3Error
 from pyetcd.server.server import MemberServer
 from pyetcd.server.serving import GRPC_HEALTH
-from pyetcd.v3.errors import UNKNOWN_SERVICE, V3Error
-from pyetcd.v3.messages.health import HealthCheckRequest, HealthCheckResponse, ServingStatus
 from pyetcd.v3.transport.call import Call
 
 CHECK_SECONDS: Final = 1.0

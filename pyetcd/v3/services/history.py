@@ -1,30 +1,14 @@
 """A service that lists past changes, finds the revision at a given time, and reverts keys.
 
-etcd has no such service. `pyetcd/v3/messages/history.py` describes the messages.
+etcd has no such service. `pyetcd/protocol/messages/history.py` describes the messages.
 """
 
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from pyetcd.errors import EtcdError
-from pyetcd.server.commands import Sync, version_of
-from pyetcd.v3.errors import (
-    CLOCKS_DISAGREE,
-    FAILED_PRECONDITION,
-    INVALID_ARGUMENT,
-    KEY_NOT_PROVIDED,
-    RESTORING,
-    V3Error,
-    unavailable,
-)
-from pyetcd.v3.machine.clocks import SECOND
-from pyetcd.v3.machine.commands import Revert, Undo
-from pyetcd.v3.machine.past import MAX_ITEMS, Changes, Comparison, count_examined
-from pyetcd.v3.machine.revert_plan import RevertPlan
-from pyetcd.v3.machine.revision_times import UncertainTime
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.history import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.history import (
     MAX_UNDONE_REVISIONS,
     ChangesRequest,
     ChangesResponse,
@@ -35,6 +19,22 @@ from pyetcd.v3.messages.history import (
     RevertRequest,
     RevertResponse,
 )
+from pyetcd.protocol.v2_errors import EtcdError
+from pyetcd.protocol.v3_errors import (
+    CLOCKS_DISAGREE,
+    FAILED_PRECONDITION,
+    INVALID_ARGUMENT,
+    KEY_NOT_PROVIDED,
+    RESTORING,
+    V3Error,
+    unavailable,
+)
+from pyetcd.server.commands import Sync, version_of
+from pyetcd.v3.machine.clocks import SECOND
+from pyetcd.v3.machine.commands import Revert, Undo
+from pyetcd.v3.machine.past import MAX_ITEMS, Changes, Comparison, count_examined
+from pyetcd.v3.machine.revert_plan import RevertPlan
+from pyetcd.v3.machine.revision_times import UncertainTime
 from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call, charge_work

@@ -3,13 +3,13 @@
 from functools import partial
 from typing import Final, TypeAlias
 
-from pyetcd.server.requests.waiters import PermissionsChanged, Result
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.machine.commands import RenewLeases
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.rpc import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
 )
+from pyetcd.protocol.v3_errors import V3Error
+from pyetcd.server.requests.waiters import PermissionsChanged, Result
+from pyetcd.v3.machine.commands import RenewLeases
 from pyetcd.v3.services.service import Context, Service
 from pyetcd.v3.transport.call import Call, charge
 

@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from typing import Final
 
-from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.key_file import ParseFileRequest, ParseFileResponse
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.key_file import ParseFileRequest, ParseFileResponse
+from pyetcd.protocol.v3_errors import INVALID_ARGUMENT, V3Error
 from pyetcd.v3.services.pagination import listing
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store.ranges import size_of

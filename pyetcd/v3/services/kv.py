@@ -4,23 +4,11 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final, cast
 
-from pyetcd.scheduler import Work
-from pyetcd.v3.errors import REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, V3Error
-from pyetcd.v3.machine.requests import (
-    TxnContent,
-    check_delete_range,
-    check_put,
-    check_range,
-    check_txn,
-    count_operations,
-    put_bytes,
-    ranges_read,
-    txn_bytes,
-)
-from pyetcd.v3.messages import Message, Outer, Parts
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.parts import PIECE_BYTES
-from pyetcd.v3.messages.rpc import (
+from pyetcd.base.scheduler import Work
+from pyetcd.protocol.messages import Message, Outer, Parts
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.parts import PIECE_BYTES
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeRequest,
     DeleteRangeResponse,
     PutRequest,
@@ -32,6 +20,18 @@ from pyetcd.v3.messages.rpc import (
     ResponseOp,
     TxnRequest,
     TxnResponse,
+)
+from pyetcd.protocol.v3_errors import REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS, V3Error
+from pyetcd.v3.machine.requests import (
+    TxnContent,
+    check_delete_range,
+    check_put,
+    check_range,
+    check_txn,
+    count_operations,
+    put_bytes,
+    ranges_read,
+    txn_bytes,
 )
 from pyetcd.v3.services.pagination import (
     divided,

@@ -7,9 +7,9 @@ that do not opt in stay open, and resume automatically once there is a leader.
 from collections.abc import Callable
 from typing import Final
 
+from pyetcd.protocol.v3_errors import NO_LEADER, V3Error
 from pyetcd.server.server import MemberServer
 from pyetcd.server.serving import LEADERLESS
-from pyetcd.v3.errors import NO_LEADER, V3Error
 from pyetcd.v3.transport.call import Call
 
 CHECK_SECONDS: Final = 1.0

@@ -3,12 +3,8 @@
 import math
 from operator import itemgetter
 
-from pyetcd.server.cluster.membership import MAX_EXACT_ID
-from pyetcd.server.requests.request_ids import RequestIds
-from pyetcd.v3.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, V3Error
-from pyetcd.v3.machine.commands import GrantLease, RevokeLease
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import (
     LeaseGrantRequest,
     LeaseGrantResponse,
     LeaseLeasesRequest,
@@ -17,10 +13,14 @@ from pyetcd.v3.messages.lease import (
     LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 )
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.rpc import (
     LeaseLeasesResponse,
     LeaseStatus,
 )
+from pyetcd.protocol.v3_errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, V3Error
+from pyetcd.server.cluster.membership import MAX_EXACT_ID
+from pyetcd.server.requests.request_ids import RequestIds
+from pyetcd.v3.machine.commands import GrantLease, RevokeLease
 from pyetcd.v3.services.keep_alive import KeepAliveService
 from pyetcd.v3.services.pagination import paged_listing
 from pyetcd.v3.services.service import Context

@@ -3,10 +3,10 @@
 from functools import partial
 from typing import Final
 
-from pyetcd.v3.errors import UNKNOWN, V3Error
+from pyetcd.protocol.messages.lock import LockRequest, LockResponse, UnlockRequest, UnlockResponse
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, RangeRequest, TxnRequest
+from pyetcd.protocol.v3_errors import UNKNOWN, V3Error
 from pyetcd.v3.machine.requests import check_delete_range
-from pyetcd.v3.messages.lock import LockRequest, LockResponse, UnlockRequest, UnlockResponse
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, RangeRequest, TxnRequest
 from pyetcd.v3.services.contention import Contention, is_created_at, removal
 from pyetcd.v3.services.coroutines import ClientLeft
 from pyetcd.v3.transport.call import Call

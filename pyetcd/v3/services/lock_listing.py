@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.candidates import Candidate, CandidatesRequest, CandidatesResponse
 from pyetcd.v3.machine.permissions import KeyRanges
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.candidates import Candidate, CandidatesRequest, CandidatesResponse
 from pyetcd.v3.services.keep_alive import KeepAliveService
 from pyetcd.v3.services.pagination import divided_listing
 from pyetcd.v3.services.service import Context

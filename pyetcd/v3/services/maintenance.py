@@ -5,9 +5,10 @@ from collections import deque
 from functools import partial
 from typing import Final
 
-from pyetcd.server.cluster.cluster_version import cluster_version
-from pyetcd.server.serving import COMMITS
-from pyetcd.v3.errors import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages import maintenance as api
+from pyetcd.protocol.messages.rpc import CompactionRequest, CompactionResponse
+from pyetcd.protocol.v3_errors import (
     BAD_TRANSFEREE,
     INVALID_ARGUMENT,
     NO_LEADER,
@@ -17,11 +18,10 @@ from pyetcd.v3.errors import (
     TRANSFER_TIMED_OUT,
     V3Error,
 )
+from pyetcd.server.cluster.cluster_version import cluster_version
+from pyetcd.server.serving import COMMITS
 from pyetcd.v3.machine.commands import Compact, SetAlarm
 from pyetcd.v3.machine.hashing import hash_keys
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages import maintenance as api
-from pyetcd.v3.messages.rpc import CompactionRequest, CompactionResponse
 from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call

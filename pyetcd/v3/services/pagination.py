@@ -4,10 +4,10 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, TypeVar
 
 from pyetcd.http.budget import LARGE_BYTES, ORDINARY_BYTES
-from pyetcd.v3.messages import Message, Outer, Parts
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.parts import PIECE_BYTES
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message, Outer, Parts
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.parts import PIECE_BYTES
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeResponse,
     PutResponse,
     RangeResponse,
@@ -15,7 +15,7 @@ from pyetcd.v3.messages.rpc import (
     ResponseOp,
     TxnResponse,
 )
-from pyetcd.v3.messages.wire import varint_size
+from pyetcd.protocol.messages.wire import varint_size
 from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.large_range import LargeRange
 from pyetcd.v3.store.ranges import PAGE_BYTES, size_of

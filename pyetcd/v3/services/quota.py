@@ -10,11 +10,11 @@ import logging
 from typing import Final
 
 from pyetcd.config import Config
+from pyetcd.protocol.messages.maintenance import AlarmType
 from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.commands import SetAlarm
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages.maintenance import AlarmType
 
 log = logging.getLogger(__name__)
 

@@ -7,12 +7,11 @@ from typing import Any, TypeVar
 from mypy_extensions import mypyc_attr
 
 from pyetcd.config import Config
-from pyetcd.errors import EtcdError, NotSent
-from pyetcd.server.commands import Command
-from pyetcd.server.memory.budget import OverBudget
-from pyetcd.server.requests.waiters import PermissionsChanged, Result
-from pyetcd.server.server import MemberServer
-from pyetcd.v3.errors import (
+from pyetcd.protocol.messages import Message, Parts
+from pyetcd.protocol.messages.rpc import RangeRequest, ResponseHeader
+from pyetcd.protocol.messages.wire import varint
+from pyetcd.protocol.v2_errors import EtcdError, NotSent
+from pyetcd.protocol.v3_errors import (
     NOT_SENT,
     OLD_AUTH_REVISION,
     PROPOSAL_TIMED_OUT,
@@ -22,10 +21,11 @@ from pyetcd.v3.errors import (
     has_timed_out,
     unavailable,
 )
+from pyetcd.server.commands import Command
+from pyetcd.server.memory.budget import OverBudget
+from pyetcd.server.requests.waiters import PermissionsChanged, Result
+from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages import Message, Parts
-from pyetcd.v3.messages.rpc import RangeRequest, ResponseHeader
-from pyetcd.v3.messages.wire import varint
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.services.pagination import divided, whole_bytes

@@ -12,8 +12,8 @@ from typing import Any, Final
 import jwt
 from cryptography import x509
 
-from pyetcd.certificates.contexts import TlsError
-from pyetcd.certificates.pem import read_blocks
+from pyetcd.base.certificates.contexts import TlsError
+from pyetcd.base.certificates.pem import read_blocks
 from pyetcd.config import JwtConfig
 
 log = logging.getLogger(__name__)

@@ -4,8 +4,8 @@ The pins count towards the history budget. If writes have to wait too long for t
 response is aborted.
 """
 
+from pyetcd.protocol.messages import Parts
 from pyetcd.server.memory.readers import Pin, must_give_way
-from pyetcd.v3.messages import Parts
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.large_range import LargeRange
 from pyetcd.v3.transport.call import Call

@@ -2,7 +2,7 @@
 
 from datetime import UTC, datetime
 
-from pyetcd.v3.messages.slow_requests import (
+from pyetcd.protocol.messages.slow_requests import (
     LeaderChange,
     SlowRequest,
     SlowRequestsRequest,

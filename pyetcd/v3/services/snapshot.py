@@ -9,11 +9,11 @@ from collections.abc import Iterator
 from hashlib import sha256
 from typing import Final
 
-from pyetcd.scheduler import in_pieces
+from pyetcd.base.scheduler import in_pieces
+from pyetcd.protocol.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.users import V3Auth
-from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.slow_readers import abort_under_pressure
 from pyetcd.v3.services.waiting import WaitingService

@@ -8,9 +8,9 @@ from hashlib import blake2b
 from typing import Final, NamedTuple, Protocol
 
 from pyetcd.config import Config, JwtConfig
+from pyetcd.protocol.v3_errors import INVALID_TOKEN, ONLY_PUBLIC_KEY, V3Error
 from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.errors import INVALID_TOKEN, ONLY_PUBLIC_KEY, V3Error
 from pyetcd.v3.machine.commands import AddToken, RenewToken
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS

@@ -5,10 +5,10 @@ from collections.abc import Generator, Iterator, Sequence
 from heapq import nlargest
 from typing import Final, TypeVar
 
-from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages.top import FIGURES, TopRequest, TopResponse, TopRow
+from pyetcd.protocol.v3_errors import INVALID_ARGUMENT, V3Error
 from pyetcd.v3.load import MAX_NAME_LENGTH, Load, Source
-from pyetcd.v3.messages.top import FIGURES, TopRequest, TopResponse, TopRow
 from pyetcd.v3.services.keep_alive import KeepAliveService
 from pyetcd.v3.services.service import Context
 from pyetcd.v3.services.waiting import WaitingService

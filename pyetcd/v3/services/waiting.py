@@ -7,12 +7,12 @@ permissions afterwards, and `retrying` proposes a command again if the change in
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final
 
-from pyetcd.scheduler import Work
+from pyetcd.base.scheduler import Work
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.v3_errors import PERMISSION_REFUSED, V3Error, unavailable
 from pyetcd.server.commands import DECLARED, Command
 from pyetcd.server.requests.waiters import Done, PermissionsChanged, Result
-from pyetcd.v3.errors import PERMISSION_REFUSED, V3Error, unavailable
 from pyetcd.v3.machine.permissions import any_user
-from pyetcd.v3.messages import Message
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.services.coroutines import Resume, until, until_or_cancel
 from pyetcd.v3.services.service import Service

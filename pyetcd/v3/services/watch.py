@@ -7,10 +7,16 @@ from collections import deque
 from functools import partial
 from typing import Final
 
+from pyetcd.base.scheduler import Timer, Work
+from pyetcd.base.step_size import StepSize
 from pyetcd.http.outbox import FOREVER
-from pyetcd.scheduler import Timer, Work
-from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import (
+from pyetcd.protocol.messages.rpc import (
+    WatchCancelRequest,
+    WatchCreateRequest,
+    WatchRequest,
+    WatchResponse,
+)
+from pyetcd.protocol.v3_errors import (
     COMPACTED,
     INVALID_ARGUMENT,
     PERMISSION_DENIED,
@@ -19,12 +25,6 @@ from pyetcd.v3.errors import (
     UNAUTHENTICATED,
     UNAVAILABLE,
     V3Error,
-)
-from pyetcd.v3.messages.rpc import (
-    WatchCancelRequest,
-    WatchCreateRequest,
-    WatchRequest,
-    WatchResponse,
 )
 from pyetcd.v3.services.guard import Login
 from pyetcd.v3.services.service import Context, Service

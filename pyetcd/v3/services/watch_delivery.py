@@ -12,14 +12,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
-from pyetcd.errors import EtcdError
+from pyetcd.base.scheduler import Retry, Work
+from pyetcd.base.step_size import StepSize
 from pyetcd.http.reservation import Reservation
-from pyetcd.scheduler import Retry, Work
+from pyetcd.protocol.messages import Encoded, Parts
+from pyetcd.protocol.messages.rpc import WatchCreateRequest, WatchResponse
+from pyetcd.protocol.v2_errors import EtcdError
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.server.memory.readers import Pin, with_cleanup
-from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import Encoded, Parts
-from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchResponse
 from pyetcd.v3.services.guard import Login
 from pyetcd.v3.services.pagination import whole_bytes
 from pyetcd.v3.services.service import Service

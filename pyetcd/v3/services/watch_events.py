@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from pyetcd.v3.messages import Encoded, Message, Parts
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Encoded, Message, Parts
+from pyetcd.protocol.messages.rpc import (
     FilterType,
     ResponseHeader,
     WatchCreateRequest,

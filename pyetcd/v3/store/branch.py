@@ -1,6 +1,6 @@
 """Selects the operations that a transaction will execute."""
 
-from pyetcd.v3.messages.rpc import RequestOp, TxnRequest
+from pyetcd.protocol.messages.rpc import RequestOp, TxnRequest
 from pyetcd.v3.store.compare import holds
 from pyetcd.v3.store.keys import Keys
 

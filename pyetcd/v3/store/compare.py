@@ -2,8 +2,8 @@
 
 from typing import Any, Final
 
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import Compare, CompareResult, CompareTarget
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import Compare, CompareResult, CompareTarget
 from pyetcd.v3.store.keys import Keys
 
 # Plain integers, because looking up an enum member takes longer than the comparison itself.

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from itertools import compress
 from typing import Any, Final
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 from pyetcd.v3.store.keys import common_prefix
 from pyetcd.v3.store.snapshot import CorruptSnapshot
 from pyetcd.v3.store.version import Version

@@ -6,7 +6,7 @@ from itertools import chain
 from operator import attrgetter
 from typing import Final
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import RangeWatcher
 

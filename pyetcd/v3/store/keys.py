@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from pyetcd.scheduler import Steps
-from pyetcd.step_size import StepSize
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.base.scheduler import Steps
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.v3.store.kept import Kept
 from pyetcd.v3.store.sorted_keys import SortedKeys
 from pyetcd.v3.store.version import Version

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from pyetcd.step_size import StepSize
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import Keys
 from pyetcd.v3.store.pins import RangePin

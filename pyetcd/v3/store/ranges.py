@@ -6,10 +6,10 @@ from itertools import chain, islice
 from operator import attrgetter
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
-from pyetcd.scheduler import Steps
-from pyetcd.step_size import StepSize
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, SortOrder, SortTarget
+from pyetcd.base.scheduler import Steps
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse, SortOrder, SortTarget
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys, is_between
 from pyetcd.v3.store.version import Version, without_value
 

@@ -4,10 +4,16 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
+from pyetcd.protocol.v3_errors import (
+    COMPACTED,
+    FUTURE_REVISION,
+    RESTORING,
+    TOO_LARGE_RANGES,
+    V3Error,
+)
 from pyetcd.server.memory.readers import Pin, with_cleanup
-from pyetcd.v3.errors import COMPACTED, FUTURE_REVISION, RESTORING, TOO_LARGE_RANGES, V3Error
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys
 from pyetcd.v3.store.large_range import LargeRange

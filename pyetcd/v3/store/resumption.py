@@ -7,7 +7,7 @@ too, or in `Deletions`. So if neither shows a change, there was none.
 
 from typing import Final
 
-from pyetcd.v3.errors import COMPACTED, V3Error
+from pyetcd.protocol.v3_errors import COMPACTED, V3Error
 from pyetcd.v3.store.deletions import Deletions
 from pyetcd.v3.store.keys import Keys
 from pyetcd.v3.store.version import Version

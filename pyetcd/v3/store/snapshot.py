@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import msgpack
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.leases import Lease
 from pyetcd.v3.store.ranges import sort_in_steps

@@ -7,19 +7,9 @@ nothing, because all validation happens before the first change.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from pyetcd.scheduler import Steps, finish
-from pyetcd.server.memory.readers import Pin
-from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import (
-    COMPACTED,
-    FUTURE_REVISION,
-    KEY_NOT_FOUND,
-    LEASE_EXISTS,
-    LEASE_NOT_FOUND,
-    RESTORING,
-    V3Error,
-)
-from pyetcd.v3.messages.rpc import (
+from pyetcd.base.scheduler import Steps, finish
+from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeRequest,
     DeleteRangeResponse,
     PutRequest,
@@ -30,6 +20,16 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     TxnResponse,
 )
+from pyetcd.protocol.v3_errors import (
+    COMPACTED,
+    FUTURE_REVISION,
+    KEY_NOT_FOUND,
+    LEASE_EXISTS,
+    LEASE_NOT_FOUND,
+    RESTORING,
+    V3Error,
+)
+from pyetcd.server.memory.readers import Pin
 from pyetcd.v3.store.branch import Branch
 from pyetcd.v3.store.deletions import Deletions
 from pyetcd.v3.store.frozen import FrozenStore

@@ -2,8 +2,15 @@
 
 from typing import Final
 
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.wire import SHORT, SHORT_LIMIT, add_bytes, add_number, varint, varint_size
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.wire import (
+    SHORT,
+    SHORT_LIMIT,
+    add_bytes,
+    add_number,
+    varint,
+    varint_size,
+)
 
 # The memory used by a version apart from its key and value, including its share of the indexes
 OVERHEAD_BYTES: Final = 200

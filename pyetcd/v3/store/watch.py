@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from pyetcd.v3.messages.kv import Event, EventType
-from pyetcd.v3.messages.rpc import WatchResponse
+from pyetcd.protocol.messages.kv import Event, EventType
+from pyetcd.protocol.messages.rpc import WatchResponse
 from pyetcd.v3.store.keys import is_between
 from pyetcd.v3.store.version import Version
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from itertools import chain, islice
 from typing import Final, TypeAlias
 
-from pyetcd.step_size import StepSize
+from pyetcd.base.step_size import StepSize
 from pyetcd.v3.store.keys import common_prefix, end_of_prefix
 from pyetcd.v3.store.prefixes import Prefixes
 from pyetcd.v3.store.version import Version

@@ -10,10 +10,10 @@ method may respond before it returns, respond later, or raise `V3Error`.
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
 
+from pyetcd.base.scheduler import Client, Recipient
 from pyetcd.http.budget import Account
-from pyetcd.scheduler import Client, Recipient
-from pyetcd.v3.errors import TOO_MANY_REQUESTS, UNAVAILABLE, V3Error
-from pyetcd.v3.messages import Message
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.v3_errors import TOO_MANY_REQUESTS, UNAVAILABLE, V3Error
 
 
 class Call(Client, Recipient, Protocol):

@@ -2,8 +2,8 @@
 
 from typing import Final
 
-from pyetcd.system.real_time import perf_counter
-from pyetcd.v3.errors import OK
+from pyetcd.base.system.real_time import perf_counter
+from pyetcd.protocol.v3_errors import OK
 from pyetcd.v3.transport.sampler import Sampler
 from raft import Durations
 

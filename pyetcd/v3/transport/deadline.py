@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
+from pyetcd.protocol.v3_errors import INVALID_ARGUMENT, V3Error
 
 _TIMEOUT: Final = re.compile(r"([0-9]{1,8})([HMSmun])")
 _UNIT_SECONDS: Final = {"H": 3600, "M": 60, "S": 1, "m": 1e-3, "u": 1e-6, "n": 1e-9}

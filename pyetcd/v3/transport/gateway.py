@@ -17,17 +17,17 @@ import re
 from collections.abc import Iterator
 from typing import Final, cast
 
+from pyetcd.base.scheduler import Scheduler, Work
+from pyetcd.base.step_size import StepSize
+from pyetcd.base.system.throttled_log import ThrottledLog
 from pyetcd.http import Handler, Request, Route
-from pyetcd.scheduler import Scheduler, Work
-from pyetcd.step_size import StepSize
-from pyetcd.system.throttled_log import ThrottledLog
-from pyetcd.v3.errors import (
+from pyetcd.protocol.messages import Message, Method
+from pyetcd.protocol.v3_errors import (
     INVALID_ARGUMENT,
     RESOURCE_EXHAUSTED,
     UNIMPLEMENTED,
     V3Error,
 )
-from pyetcd.v3.messages import Message, Method
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.row import Json, JsonOrGet, Lifetime, Row
 from pyetcd.v3.transport.call import Methods, StreamMethod, UnaryMethod, charge

@@ -13,13 +13,17 @@ from collections.abc import Callable
 from typing import Final, cast
 from urllib.parse import quote
 
-from pyetcd.framing.frames import PROTOCOL_ERROR
-from pyetcd.framing.hpack import Field
+from pyetcd.base.scheduler import Scheduler, Timer, Work
 from pyetcd.http.budget import LARGE_BYTES
 from pyetcd.http.outbox import ABORTED
 from pyetcd.http.streams import Http2Stream, Streams
-from pyetcd.scheduler import Scheduler, Timer, Work
-from pyetcd.v3.errors import (
+from pyetcd.protocol.framing.frames import PROTOCOL_ERROR
+from pyetcd.protocol.framing.hpack import Field
+from pyetcd.protocol.messages import DecodeError, Encoded, Message, Method, Parts
+from pyetcd.protocol.messages.message import PREFIX_BYTES, prefixed
+from pyetcd.protocol.messages.parts import binary_pieces, measure, messages_in
+from pyetcd.protocol.messages.services import SERVICES
+from pyetcd.protocol.v3_errors import (
     CANCELED,
     DEADLINE_EXCEEDED,
     INTERNAL,
@@ -31,10 +35,6 @@ from pyetcd.v3.errors import (
     V3Error,
 )
 from pyetcd.v3.machine.requests import check_fields
-from pyetcd.v3.messages import DecodeError, Encoded, Message, Method, Parts
-from pyetcd.v3.messages.message import PREFIX_BYTES, prefixed
-from pyetcd.v3.messages.parts import binary_pieces, measure, messages_in
-from pyetcd.v3.messages.services import SERVICES
 from pyetcd.v3.transport.call import (
     READS_TOO_SLOWLY,
     Methods,

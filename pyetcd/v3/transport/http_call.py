@@ -6,12 +6,14 @@ from itertools import islice
 from types import MappingProxyType
 from typing import Final
 
+from pyetcd.base.scheduler import Scheduler, Timer, Work
+from pyetcd.base.step_size import StepSize
 from pyetcd.http import JSON_HEAD, Request, StreamedResponse
 from pyetcd.http.budget import Account
 from pyetcd.http.outbox import UNREAD_SECONDS
-from pyetcd.scheduler import Scheduler, Timer, Work
-from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import (
+from pyetcd.protocol.messages import Message, Method, Parts
+from pyetcd.protocol.messages.parts import json_pieces, release_pins
+from pyetcd.protocol.v3_errors import (
     CANCELED,
     DEADLINE_EXCEEDED,
     OK,
@@ -19,8 +21,6 @@ from pyetcd.v3.errors import (
     V3Error,
     http_status,
 )
-from pyetcd.v3.messages import Message, Method, Parts
-from pyetcd.v3.messages.parts import json_pieces, release_pins
 from pyetcd.v3.transport.call import READS_TOO_SLOWLY, Receiver
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds

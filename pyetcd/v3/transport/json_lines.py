@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterable
 from itertools import chain
 from typing import Final
 
+from pyetcd.base.scheduler import Scheduler, Work
+from pyetcd.base.step_size import StepSize
 from pyetcd.http import Request, StreamedResponse, chunk
-from pyetcd.scheduler import Scheduler, Work
-from pyetcd.step_size import StepSize
-from pyetcd.v3.messages import Encoded, Message
-from pyetcd.v3.messages.parts import json_pieces, messages_in
+from pyetcd.protocol.messages import Encoded, Message
+from pyetcd.protocol.messages.parts import json_pieces, messages_in
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 

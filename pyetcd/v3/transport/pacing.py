@@ -4,13 +4,13 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
+from pyetcd.base.scheduler import Retry, Work
+from pyetcd.base.step_size import StepSize
 from pyetcd.http.outbox import Outbox
 from pyetcd.http.reservation import Reservation
-from pyetcd.scheduler import Retry, Work
+from pyetcd.protocol.messages import Message, Parts
+from pyetcd.protocol.messages.parts import release_pins
 from pyetcd.server.memory.readers import with_cleanup
-from pyetcd.step_size import StepSize
-from pyetcd.v3.messages import Message, Parts
-from pyetcd.v3.messages.parts import release_pins
 
 # The number of bytes encoded per step: at most a millisecond of work
 STEP_BYTES: Final[StepSize] = 256 << 10

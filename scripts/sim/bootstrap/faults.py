@@ -11,7 +11,7 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
-from pyetcd.bootstrap.data_dir import CONFLICT
+from pyetcd.server.startup.data_dir import CONFLICT
 from raft.testing.virtual_time import VirtualLoop, virtual_time
 from scripts.sim.bootstrap.site import SPLIT_SECONDS, Site
 from scripts.sim.machine import Machine

@@ -17,10 +17,10 @@ from random import Random
 from typing import Final, Self
 
 import raft
-from pyetcd.bootstrap import BootstrapError
+from pyetcd.member.bootstrap import BootstrapError
+from pyetcd.protocol.messages.rpc import PutRequest, PutResponse, RangeRequest
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages.rpc import PutRequest, PutResponse, RangeRequest
 from raft.testing.network import MemoryNetwork
 from scripts.sim.machine import Machine
 

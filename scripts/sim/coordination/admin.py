@@ -4,9 +4,9 @@ from collections.abc import Awaitable, Callable
 from itertools import count
 from typing import Final
 
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import LeaseRevokeRequest
-from pyetcd.v3.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import LeaseRevokeRequest
+from pyetcd.protocol.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
 from scripts.sim.coordination.calls import GrpcCall
 from scripts.sim.coordination.exclusion import NAMES, SEMAPHORE
 from scripts.sim.coordination.machine import ClientMachine

@@ -3,9 +3,9 @@
 import asyncio
 from typing import Any
 
-from pyetcd.framing.frames import DEFAULT_WINDOW
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import Message
+from pyetcd.protocol.framing.frames import DEFAULT_WINDOW
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.v3_errors import V3Error
 from scripts.sim.coordination.machine import ClientMachine
 from scripts.sim.member import SimulatedMember
 from scripts.sim.network.http2_client import Http2Client

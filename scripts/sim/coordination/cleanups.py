@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Final
 
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages.kv import KeyValue
 from raft.sim import Stuck
 from scripts.sim.coordination.machine import ClientMachine
 from scripts.sim.coordination.record import Record

@@ -9,10 +9,10 @@ from collections import defaultdict
 from dataclasses import dataclass
 from typing import Any, Final
 
-from pyetcd.errors import EtcdError
+from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
+from pyetcd.protocol.messages.rpc import TxnRequest
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.v3.machine.commands import RevokeLease
-from pyetcd.v3.messages.kv import Event, EventType, KeyValue
-from pyetcd.v3.messages.rpc import TxnRequest
 from raft.sim import World
 from scripts.sim.coordination.loop import now
 from scripts.sim.member import SimulatedMember

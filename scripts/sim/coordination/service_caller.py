@@ -4,11 +4,11 @@ import asyncio
 from functools import partial
 from typing import Any, Final
 
-from pyetcd.v3.errors import LEASE_NOT_FOUND, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.election import CampaignRequest, LeaderKey, ResignRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.election import CampaignRequest, LeaderKey, ResignRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.v3_errors import LEASE_NOT_FOUND, V3Error
 from raft.sim import Stuck, Unsafe
 from scripts.sim.coordination.calls import GrpcCall
 from scripts.sim.coordination.checks import Checks

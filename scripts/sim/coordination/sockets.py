@@ -10,12 +10,12 @@ from functools import partial
 from typing import Final, cast
 from unittest.mock import patch
 
+from pyetcd.base.system import real_time
 from pyetcd.client import AsyncClient, connections
 from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.endpoints import Ranked
 from pyetcd.client.transport import Address
-from pyetcd.framing.frames import PREFACE
-from pyetcd.system import real_time
+from pyetcd.protocol.framing.frames import PREFACE
 from raft.sim import World
 from scripts.sim.coordination.loop import now
 from scripts.sim.coordination.machine import ClientMachine

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.v3.machine.commands import RenewLeases
-from pyetcd.v3.messages.rpc import PutRequest
 from raft.sim import Unsafe
 from scripts.sim.machine import Machine
 from scripts.sim.records.v3 import V3History

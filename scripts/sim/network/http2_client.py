@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, TypeAlias
 
-from pyetcd.framing import frames
-from pyetcd.framing.frames import CONNECTION, frame, number
-from pyetcd.framing.hpack import Decoder, Encoder
 from pyetcd.http.streams import STREAM_WINDOW
+from pyetcd.protocol.framing import frames
+from pyetcd.protocol.framing.frames import CONNECTION, frame, number
+from pyetcd.protocol.framing.hpack import Decoder, Encoder
 from raft.sim import Unsafe, World
 from scripts.sim.network.link import Capacity, Link
 

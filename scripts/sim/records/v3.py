@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from itertools import groupby
 from typing import Final
 
-from pyetcd.v3.messages.kv import Event, EventType, KeyValue
+from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
 from pyetcd.v3.store import KeyChange, RangeWatcher, Store
 from raft.sim import SECOND, Unsafe, World
 from scripts.sim.records.v3_rights import PRIVATE, V3Rights

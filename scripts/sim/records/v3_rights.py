@@ -6,8 +6,8 @@ permissions that were in effect at some point in that interval.
 
 from typing import Final, NamedTuple
 
+from pyetcd.protocol.messages.auth import Type
 from pyetcd.v3.machine.users import V3Auth
-from pyetcd.v3.messages.auth import Type
 from raft.sim import Unsafe
 
 USER: Final = "alice"

@@ -10,10 +10,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.rpc import (
     LeaseKeepAliveRequest,
     PutRequest,
     RangeRequest,
@@ -24,6 +23,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.protocol.v3_errors import V3Error
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 from scripts.sim.actor import Actor
 from scripts.sim.network.link import Capacity, do_nothing

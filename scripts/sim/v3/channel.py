@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
 
-from pyetcd.v3.errors import CANCELED, DEADLINE_EXCEEDED, UNAVAILABLE, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchResponse
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.rpc import WatchCreateRequest, WatchResponse
+from pyetcd.protocol.v3_errors import CANCELED, DEADLINE_EXCEEDED, UNAVAILABLE, V3Error
 from raft.sim import MILLISECOND
 
 # The Go client's pause between attempts, and its maximum number of attempts

@@ -9,25 +9,14 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from pyetcd.v3.errors import (
-    COMPACTED,
-    FAILED_PRECONDITION,
-    FUTURE_REVISION,
-    INVALID_ARGUMENT,
-    LEASE_NOT_FOUND,
-    NOT_FOUND,
-    NOT_SUPPORTED_BY_LEARNERS,
-    OUT_OF_RANGE,
-    V3Error,
-)
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import (
     LeaseGrantRequest,
     LeaseGrantResponse,
     LeaseRevokeRequest,
     LeaseRevokeResponse,
 )
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     Compare,
     CompareTarget,
@@ -40,6 +29,17 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
     TxnResponse,
+)
+from pyetcd.protocol.v3_errors import (
+    COMPACTED,
+    FAILED_PRECONDITION,
+    FUTURE_REVISION,
+    INVALID_ARGUMENT,
+    LEASE_NOT_FOUND,
+    NOT_FOUND,
+    NOT_SUPPORTED_BY_LEARNERS,
+    OUT_OF_RANGE,
+    V3Error,
 )
 from raft.sim import Unsafe, World
 from scripts.sim.actor import Actor

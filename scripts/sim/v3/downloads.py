@@ -8,9 +8,9 @@ from hashlib import sha256
 from itertools import pairwise
 from typing import Final, TypeVar
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, RangeStreamResponse
+from pyetcd.protocol.messages.maintenance import SnapshotRequest, SnapshotResponse
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse, RangeStreamResponse
+from pyetcd.protocol.v3_errors import V3Error
 from raft.sim import MILLISECOND, SECOND, Unsafe
 from scripts.sim.actor import Actor
 from scripts.sim.records.v3 import ALL, V3History

@@ -5,9 +5,9 @@ from functools import partial
 from itertools import count
 from typing import Final
 
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, WatchResponse
 from pyetcd.server.requests.waiters import Result
 from pyetcd.v3.machine.commands import AUTOMATIC, Compact
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, WatchResponse
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 from scripts.sim.actor import Actor
 from scripts.sim.member import SimulatedMember

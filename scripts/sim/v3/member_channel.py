@@ -8,14 +8,14 @@ from functools import partial
 from itertools import count
 from typing import Final, NamedTuple, Protocol
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.rpc import (
     WatchCancelRequest,
     WatchCreateRequest,
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.protocol.v3_errors import V3Error
 from raft.sim import Clock, Unsafe, World
 from scripts.sim.network.http2_client import LOST, Http2Client
 from scripts.sim.network.link import Capacity, Link, Process, do_nothing

@@ -5,7 +5,7 @@ from copy import copy
 from functools import partial
 from typing import Final
 
-from pyetcd.framing.frames import DEFAULT_WINDOW
+from pyetcd.protocol.framing.frames import DEFAULT_WINDOW
 from raft.sim import MILLISECOND, SECOND, Clock, World
 from scripts.sim.network.link import UNLIMITED, Capacity, Link
 from scripts.sim.options import Load

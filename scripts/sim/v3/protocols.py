@@ -9,10 +9,10 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 from urllib.parse import unquote
 
-from pyetcd.framing.frames import REFUSED_STREAM
-from pyetcd.v3.errors import CANCELED, NOT_SENT, UNAVAILABLE, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.services import SERVICES
+from pyetcd.protocol.framing.frames import REFUSED_STREAM
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.services import SERVICES
+from pyetcd.protocol.v3_errors import CANCELED, NOT_SENT, UNAVAILABLE, V3Error
 from raft.sim import Unsafe
 from scripts.sim.network.http2_client import CANCEL, Headers, Http2Client
 from scripts.sim.network.link import do_nothing

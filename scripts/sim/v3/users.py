@@ -4,10 +4,9 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from pyetcd.v3.errors import FAILED_PRECONDITION, PERMISSION_REFUSED, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
-from pyetcd.v3.messages.auth_service import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
+from pyetcd.protocol.messages.auth_service import (
     AuthDisableRequest,
     AuthEnableRequest,
     AuthRoleAddRequest,
@@ -17,7 +16,8 @@ from pyetcd.v3.messages.auth_service import (
     AuthUserGrantRoleRequest,
     AuthUserRevokeRoleRequest,
 )
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.v3_errors import FAILED_PRECONDITION, PERMISSION_REFUSED, V3Error
 from raft.sim import SECOND, World
 from scripts.sim.actor import Actor
 from scripts.sim.network.wire import Credential

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
 
-from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchResponse
+from pyetcd.protocol.messages.rpc import WatchCreateRequest, WatchResponse
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 from scripts.sim.network.link import do_nothing
 from scripts.sim.records.v3 import ALL, V3History, kv_of

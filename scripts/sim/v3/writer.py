@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 from raft.sim import MILLISECOND, SECOND
 from scripts.sim.actor import Actor
 from scripts.sim.records.v3 import ONCE, V3History

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from pyetcd.v3.messages.kv import KeyValue
+from pyetcd.protocol.messages.kv import KeyValue
 
 # The client needs one second to renew a lease. The rest allows for a busy machine.
 RENEWAL_SECONDS: Final = 1.5

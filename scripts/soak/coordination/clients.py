@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from pyetcd.client import AsyncClient
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, RangeRequest
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, RangeRequest
 from raft.sim.clock import Clock
 from scripts.harness.credentials import Credentials
 from scripts.soak.coordination import checks, go_contender, observers

@@ -4,12 +4,11 @@ import asyncio
 from contextlib import suppress
 from typing import Any, Final
 
-from pyetcd.v3.errors import LEASE_NOT_FOUND, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.election import CampaignRequest, LeaderKey, ResignRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.election import CampaignRequest, LeaderKey, ResignRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages.rpc import (
     Compare,
     CompareResult,
     CompareTarget,
@@ -17,6 +16,7 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
+from pyetcd.protocol.v3_errors import LEASE_NOT_FOUND, V3Error
 from scripts.soak.coordination.checks import Hold
 from scripts.soak.coordination.stage import (
     HOLD_SECONDS,

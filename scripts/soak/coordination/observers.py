@@ -12,8 +12,8 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 from pyetcd.client import AsyncClient, ClientError, KeyValue
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages.rpc import PutRequest
+from pyetcd.protocol.messages.rpc import PutRequest
+from pyetcd.protocol.v3_errors import V3Error
 from scripts.soak.coordination.checks import Loss, Span, Stream, View
 from scripts.soak.coordination.stage import Stage
 from scripts.soak.grpc_channel import GrpcChannel

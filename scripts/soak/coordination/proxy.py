@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
 from typing import Final
 
-from pyetcd.framing.frames import PREFACE
+from pyetcd.protocol.framing.frames import PREFACE
 from scripts.harness.balancer import copy
 from scripts.soak.endpoints import Endpoint
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from pyetcd.client import AsyncClient, ClientError, LeaseLost, Lock, Put
-from pyetcd.v3.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
 from scripts.soak.coordination.checks import Hold, Loss
 from scripts.soak.coordination.stage import (
     HOLD_SECONDS,

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from pyetcd.embed import Server
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages import auth_service as auth
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages import auth_service as auth
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.row import Json
 from scripts.harness.processes import free_port

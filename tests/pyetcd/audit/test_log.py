@@ -18,9 +18,9 @@ from pyetcd.audit import log as audit_log
 from pyetcd.audit import outputs, queues
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import OK, AuditLog, Sender
+from pyetcd.base.system.log_outputs import JOURNAL, JournalHandler, LogFile
 from pyetcd.config import ConfigError, parse
 from pyetcd.config.audit import MIN_BYTES, AuditConfig
-from pyetcd.system.log_outputs import JOURNAL, JournalHandler, LogFile
 from tests.pyetcd.audit.audited import read_records
 
 

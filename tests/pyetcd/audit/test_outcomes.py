@@ -10,16 +10,20 @@ import pytest
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import AuditLog, Sender
 from pyetcd.config import parse
-from pyetcd.v3 import errors
-from pyetcd.v3.errors import V3Error
+from pyetcd.protocol import v3_errors as errors
+from pyetcd.protocol.messages import auth_service as auth
+from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.browse import ChildrenRequest, ChildrenResponse
+from pyetcd.protocol.messages.election import LeaderRequest
+from pyetcd.protocol.messages.lease import (
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+    LeaseTimeToLiveRequest,
+)
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages.rpc import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.machine.commands import RevokePermission
-from pyetcd.v3.messages import auth_service as auth
-from pyetcd.v3.messages.auth import Permission, Type
-from pyetcd.v3.messages.browse import ChildrenRequest, ChildrenResponse
-from pyetcd.v3.messages.election import LeaderRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
-from pyetcd.v3.messages.rpc import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services.audit import V3Audit
 from tests.pyetcd.server.applied import change_auth

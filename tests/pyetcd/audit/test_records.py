@@ -15,21 +15,21 @@ from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import AuditLog, Event
 from pyetcd.client import Client, ClientError
 from pyetcd.config import parse
-from pyetcd.errors import RaftInternal
-from pyetcd.pages import PAGES
+from pyetcd.member.pages import PAGES
+from pyetcd.protocol.messages import auth_service as auth
+from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.cluster import MemberAddRequest, MemberUpdateRequest
+from pyetcd.protocol.messages.election import LeaderRequest
+from pyetcd.protocol.messages.history import RevertRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.maintenance import AlarmRequest
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.commands import DECLARED
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.v2.api import audit as v2_audit
 from pyetcd.v3 import audit_targets
 from pyetcd.v3.machine.commands import AddRole
-from pyetcd.v3.messages import auth_service as auth
-from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.auth import Permission, Type
-from pyetcd.v3.messages.cluster import MemberAddRequest, MemberUpdateRequest
-from pyetcd.v3.messages.election import LeaderRequest
-from pyetcd.v3.messages.history import RevertRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.maintenance import AlarmRequest
 from pyetcd.v3.methods import METHODS, PUBLIC
 from pyetcd.v3.row import Effect, Touches
 from pyetcd.v3.services.audit import V3Audit

@@ -9,8 +9,9 @@ from importlib import import_module
 
 import pytest
 
-from pyetcd import client, errors
+from pyetcd import client
 from pyetcd.client.errors import Attempt
+from pyetcd.protocol import v2_errors as errors
 
 ATTEMPT = Attempt("http://a:1", "reason", unsent=True)
 # A value for each type of argument. None of them is a default.

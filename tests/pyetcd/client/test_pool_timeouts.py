@@ -23,7 +23,7 @@ ANSWER_SECONDS = 10
 
 @pytest.fixture(autouse=True)
 def loop_clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pyetcd.system.real_time.monotonic", now)
+    monkeypatch.setattr("pyetcd.base.system.real_time.monotonic", now)
 
 
 class SlowStream(Scripted):

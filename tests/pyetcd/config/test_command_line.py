@@ -9,7 +9,7 @@ from pyetcd.config import ConfigError, Note, ShowAndExit
 from pyetcd.config.command_line import SYNTAX_STATUS, read
 from pyetcd.config.flags import FLAGS, Kind
 from pyetcd.config.proxies import GATEWAY, GRPC_PROXY
-from pyetcd.discovery.options import DISCOVERY
+from pyetcd.proxy.discovery.options import DISCOVERY
 
 LOGGER = "pyetcd.config.command_line"
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.certificates.files import SelfSigned, TlsFiles, TlsProtocol
+from pyetcd.base.certificates.files import SelfSigned, TlsFiles, TlsProtocol
+from pyetcd.base.system.log_outputs import Rotation
 from pyetcd.config import Config, ConfigError, DiscoveryV3, JwtConfig, ProxyConfig, parse
-from pyetcd.system.log_outputs import Rotation
 
 TOKEN = "http://d:1/v2/keys/discovery/t"
 OWN = ("http://a:3",)

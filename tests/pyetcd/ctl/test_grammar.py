@@ -3,8 +3,8 @@
 import click
 import pytest
 
+from pyetcd.base.parsers.go_duration import parse_duration
 from pyetcd.ctl.grammar import split_arguments
-from pyetcd.parsers.go_duration import parse_duration
 
 PARAMS = [
     click.Option(["--ttl"], default="0"),

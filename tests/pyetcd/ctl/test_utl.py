@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.backup.reading import read
 from pyetcd.ctl.main import execute
 from pyetcd.ctl.main import run as ctl
 from pyetcd.ctl.utl import etcdutl
-from pyetcd.maintenance.reading import read
 from pyetcd.testing import Server
 from pyetcd.version import ETCD_VERSION
 

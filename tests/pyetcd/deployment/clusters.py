@@ -7,8 +7,8 @@ from contextlib import redirect_stderr, redirect_stdout, suppress
 from io import StringIO
 from pathlib import Path
 
-from pyetcd.certificates.clients import verify_as_go_does
-from pyetcd.certificates.pem import load_verify_locations
+from pyetcd.base.certificates.clients import verify_as_go_does
+from pyetcd.base.certificates.pem import load_verify_locations
 from pyetcd.deployment.authority import parse_certificates
 from pyetcd.deployment.command import main
 from pyetcd.deployment.folders import ClusterFolder

@@ -53,7 +53,7 @@ def test_install_script_is_executable() -> None:
 def test_ca_key_is_durable(monkeypatch: pytest.MonkeyPatch) -> None:
     flushed: set[int] = set()
     monkeypatch.setattr(
-        "pyetcd.system.files._flush", lambda file: flushed.add(os.fstat(file).st_ino)
+        "pyetcd.base.system.files._flush", lambda file: flushed.add(os.fstat(file).st_ino)
     )
     init("a=10.0.0.1")
     assert {path.stat().st_ino for path in (ADMIN, ADMIN / "ca-key.pem")} <= flushed
@@ -66,7 +66,7 @@ def test_every_directory_is_flushed_after_its_last_change(monkeypatch: pytest.Mo
         with suppress(NotADirectoryError):
             flushed[os.fstat(descriptor).st_ino] = {*os.listdir(descriptor)}
 
-    monkeypatch.setattr("pyetcd.system.files._flush", flush)
+    monkeypatch.setattr("pyetcd.base.system.files._flush", flush)
     init("a=10.0.0.1")
     for folder in (Path(), CLUSTER, ADMIN, CLUSTER / "a"):
         assert flushed[folder.stat().st_ino] == {*os.listdir(folder)}

@@ -5,11 +5,11 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from pyetcd.framing import frames as f
 from pyetcd.http import Limits
 from pyetcd.http.budget import REQUEST_BYTES
 from pyetcd.http.http2 import Http2Connection
 from pyetcd.http.outbox import UNREAD_SECONDS
+from pyetcd.protocol.framing import frames as f
 from tests.pyetcd.http.echo import Application
 from tests.support.http2 import REQUEST, WAIT_SECONDS, RawClient, ServerThread, field, head
 

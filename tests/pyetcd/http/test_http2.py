@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.framing import frames as f
 from pyetcd.http import Limits
 from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES
 from pyetcd.http.flushes import FLUSHED_PER_ITERATION
+from pyetcd.protocol.framing import frames as f
 from tests.pyetcd.http import recorded
 from tests.pyetcd.http.echo import TRAILERS, Application
 from tests.support.http2 import REQUEST, Frame, OneConnection, field, head

@@ -4,10 +4,10 @@ from collections.abc import Callable
 
 import pytest
 
-from pyetcd.framing import frames as f
 from pyetcd.http import TEXT_PLAIN, Request
 from pyetcd.http.budget import CONNECTION_BYTES
 from pyetcd.http.response import TOO_MANY_REQUESTS
+from pyetcd.protocol.framing import frames as f
 from tests.support.http2 import OneConnection, field, head
 
 GET = b"\x82\x86\x84" + field(b":authority", b"host:1")

@@ -13,10 +13,10 @@ from io import BytesIO
 import pytest
 import uvloop
 
-from pyetcd.certificates.files import TlsFiles
-from pyetcd.certificates.tls import Certificates
-from pyetcd.framing import frames as f
+from pyetcd.base.certificates.files import TlsFiles
+from pyetcd.base.certificates.tls import Certificates
 from pyetcd.http import Limits, Listener, bind
+from pyetcd.protocol.framing import frames as f
 from pyetcd.testing.certificates import Authority
 from tests.support.http import request
 from tests.support.http2 import WAIT_SECONDS, head, read_frame

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 import uvloop
 
-from pyetcd.certificates.files import TlsFiles
-from pyetcd.certificates.tls import Certificates
+from pyetcd.base.certificates.files import TlsFiles
+from pyetcd.base.certificates.tls import Certificates
 from pyetcd.http import Handler, Limits, Listener, ListenError, Request, StreamedResponse, bind
 from pyetcd.http.outbox import MAX_BACKLOG_BYTES
 from pyetcd.testing.certificates import Authority

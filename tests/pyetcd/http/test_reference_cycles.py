@@ -7,10 +7,10 @@ import gc
 
 import pytest
 
-from pyetcd.framing.frames import PREFACE
 from pyetcd.http import Request
 from pyetcd.http.http2 import Http2Connection
 from pyetcd.http.protocol import Connection
+from pyetcd.protocol.framing.frames import PREFACE
 from tests.pyetcd.http.echo import Application
 from tests.support.http import Wire, request
 from tests.support.http2 import OneConnection, head

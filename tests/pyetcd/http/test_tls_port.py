@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.certificates.files import TlsFiles
-from pyetcd.certificates.tls import Certificates
+from pyetcd.base.certificates.files import TlsFiles
+from pyetcd.base.certificates.tls import Certificates
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.testing.certificates import Authority
 from raft.transport.addresses import close_ports

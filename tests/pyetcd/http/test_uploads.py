@@ -2,15 +2,15 @@
 
 import pytest
 
-from pyetcd.framing import frames as f
+from pyetcd.base.scheduler import Scheduler
 from pyetcd.http import Limits, chunk
 from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, LARGE_BYTES, STALLED_SECONDS, ConnectionBudget
 from pyetcd.http.protocol import Connections
 from pyetcd.http.streams import STREAM_WINDOW
 from pyetcd.http.uploads import Upload, Uploads
-from pyetcd.scheduler import Scheduler
-from pyetcd.v3.messages.message import prefixed
-from pyetcd.v3.messages.rpc import PutRequest, PutResponse
+from pyetcd.protocol.framing import frames as f
+from pyetcd.protocol.messages.message import prefixed
+from pyetcd.protocol.messages.rpc import PutRequest, PutResponse
 from pyetcd.v3.transport.grpc import GrpcServer
 from tests.pyetcd.http.handlers import Later
 from tests.pyetcd.http.recorded import Client

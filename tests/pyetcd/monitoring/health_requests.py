@@ -1,8 +1,8 @@
 """Sends requests to the health endpoints."""
 
 from pyetcd.http import Router
+from pyetcd.member.pages import Ports, routes
 from pyetcd.monitoring.health_checks import HealthChecks
-from pyetcd.pages import Ports, routes
 from tests.pyetcd.fake_server import FakeServer
 from tests.support.http import Wire, request
 

@@ -1,7 +1,7 @@
 import pytest
 
-from pyetcd.errors import RaftInternal
 from pyetcd.monitoring.health_checks import HealthChecks
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.serving import (
     BEHIND,
     DISK_FULL,

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from pyetcd.errors import RaftInternal
 from pyetcd.http import Router
+from pyetcd.member.pages import Ports, routes
 from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.monitoring.pages import Pages
-from pyetcd.pages import Ports, routes
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.cluster.membership import members_from_peer_json
 from pyetcd.server.serving import DISK_FULL, NO_LEADER
 from raft import Status

@@ -13,7 +13,7 @@ from pyetcd.proxy.endpoints import MemberEndpoints
 from pyetcd.proxy.forwarding import Relay, TimeLimits
 from pyetcd.proxy.proxy import Forwarder
 from scripts.harness.processes import free_port
-from tests.pyetcd.bootstrap.network import FakeNetwork
+from tests.pyetcd.member.bootstrap.network import FakeNetwork
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nX-Etcd-Index: 7\r\n\r\nhi"
 LIMITS = TimeLimits(connect_seconds=30, write_seconds=30, read_seconds=0)

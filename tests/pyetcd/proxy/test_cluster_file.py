@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.bootstrap import BootstrapError
+from pyetcd.member.bootstrap import BootstrapError
 from pyetcd.proxy import cluster_file
 from pyetcd.proxy.cluster_file import ClusterFile
 

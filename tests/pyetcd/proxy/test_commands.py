@@ -9,9 +9,9 @@ import aiohttp
 import grpc.aio
 import pytest
 
-from pyetcd.certificates.contexts import TlsError
-from pyetcd.certificates.files import SelfSigned
-from pyetcd.certificates.self_signed import create_if_needed
+from pyetcd.base.certificates.contexts import TlsError
+from pyetcd.base.certificates.files import SelfSigned
+from pyetcd.base.certificates.self_signed import create_if_needed
 from pyetcd.config import parse
 from pyetcd.config.proxies import parse_gateway, parse_grpc_proxy
 from pyetcd.embed import Server

@@ -10,7 +10,7 @@ import pytest
 from pyetcd.proxy.cluster_file import ClusterFile
 from pyetcd.proxy.endpoints import MemberEndpoints
 from pyetcd.server.cluster.membership import Member, Membership
-from tests.pyetcd.bootstrap.network import FakeNetwork
+from tests.pyetcd.member.bootstrap.network import FakeNetwork
 
 pytestmark = pytest.mark.asyncio
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.bootstrap import BootstrapError
 from pyetcd.config import Config, parse
 from pyetcd.http import ListenError
+from pyetcd.member.bootstrap import BootstrapError
 from pyetcd.proxy import Proxy
 from scripts.harness.processes import free_port
 from tests.support.http import request

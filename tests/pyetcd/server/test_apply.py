@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from pyetcd.scheduler import SLICE_SECONDS
+from pyetcd.base.scheduler import SLICE_SECONDS
 from pyetcd.server import apply
 from pyetcd.server.apply import (
     FEATURE_FORMAT,

@@ -3,7 +3,7 @@
 import pytest
 
 import raft
-from pyetcd.maintenance.reading import NoObserver
+from pyetcd.backup.reading import NoObserver
 from pyetcd.server.apply import Applier
 from pyetcd.server.branches.ancestry import FORCED, Ancestry
 from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS as STEP

@@ -8,27 +8,27 @@ from types import SimpleNamespace
 import msgpack
 import pytest
 
-from pyetcd.scheduler import finish
-from pyetcd.server import apply, tables
-from pyetcd.server.chunks import join, split
-from pyetcd.server.commands import DECLARED
-from pyetcd.server.memory import budget
-from pyetcd.system.throttled_log import INTERVAL_SECONDS
-from pyetcd.v2 import commands as v2
-from pyetcd.v2.state import V2State
-from pyetcd.v3.errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS
-from pyetcd.v3.machine import commands as v3
-from pyetcd.v3.machine import state as v3_state
-from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages.auth_service import (
+from pyetcd.base.scheduler import finish
+from pyetcd.base.system.throttled_log import INTERVAL_SECONDS
+from pyetcd.protocol.messages.auth_service import (
     AuthRoleAddRequest,
     AuthRoleDeleteRequest,
     AuthUserAddRequest,
 )
-from pyetcd.v3.messages.history import RevertRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType, StatusRequest
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from pyetcd.protocol.messages.history import RevertRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.maintenance import AlarmAction, AlarmRequest, AlarmType, StatusRequest
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from pyetcd.protocol.v3_errors import NO_SPACE, REQUEST_TOO_LARGE, TOO_MANY_OPERATIONS
+from pyetcd.server import apply, tables
+from pyetcd.server.chunks import join, split
+from pyetcd.server.commands import DECLARED
+from pyetcd.server.memory import budget
+from pyetcd.v2 import commands as v2
+from pyetcd.v2.state import V2State
+from pyetcd.v3.machine import commands as v3
+from pyetcd.v3.machine import state as v3_state
+from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services import maintenance
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from scripts.sim import Load

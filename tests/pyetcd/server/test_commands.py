@@ -6,6 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import pyetcd.member  # noqa: F401 - declares all commands
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server.commands import (
     AddMember,
     BadCommand,
@@ -40,7 +41,6 @@ from pyetcd.v2.commands import (
     UpdateUser,
     ttl_expiration,
 )
-from pyetcd.v3.messages.rpc import PutRequest
 
 NOW = 1_700_000_000_000_000_000
 ONE_OF_EACH: list[Command] = [

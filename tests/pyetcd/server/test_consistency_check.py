@@ -2,8 +2,8 @@
 
 import pytest
 
-from pyetcd.errors import KeyExists, KeyNotFound
-from pyetcd.maintenance.reading import NoObserver
+from pyetcd.backup.reading import NoObserver
+from pyetcd.protocol.v2_errors import KeyExists, KeyNotFound
 from pyetcd.server.apply import Applier
 from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.commands import Command, RemoveMember, ReportDigest, config_change, encode

@@ -8,6 +8,15 @@ from typing import Any, NamedTuple
 import pytest
 
 from pyetcd.member import first_entries
+from pyetcd.protocol.messages.maintenance import AlarmType
+from pyetcd.protocol.messages.rpc import (
+    DeleteRangeRequest,
+    PutRequest,
+    PutResponse,
+    RequestOp,
+    TxnRequest,
+)
+from pyetcd.protocol.v3_errors import CORRUPT
 from pyetcd.server import commands as server_commands
 from pyetcd.server.commands import (
     COMMAND_VERSION,
@@ -24,16 +33,7 @@ from pyetcd.server.declarations import ANY_ALARM, NO_ALARM, NOSPACE, CommandRow
 from pyetcd.server.memory.budget import NO_SPACE
 from pyetcd.testing.reset import Reset
 from pyetcd.v2.commands import Set, Ttl
-from pyetcd.v3.errors import CORRUPT
 from pyetcd.v3.machine.alarms import Alarm
-from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.messages.rpc import (
-    DeleteRangeRequest,
-    PutRequest,
-    PutResponse,
-    RequestOp,
-    TxnRequest,
-)
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, set_quota
 from tests.releases.record import MEMBERS, Replica, commands
@@ -59,7 +59,8 @@ REJECTED = {
 
 
 def name_of(command: Command) -> str:
-    return f"{type(command).__module__.split('.')[1]}.{type(command).__name__}"
+    package = type(command).__module__.split(".")[1]
+    return f"{'v3' if package == 'protocol' else package}.{type(command).__name__}"
 
 
 def new_replica() -> Replica:

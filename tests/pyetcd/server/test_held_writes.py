@@ -5,14 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.errors import EtcdError
-from pyetcd.server.memory import budget
-from pyetcd.server.requests.held_writes import HeldWrites
-from pyetcd.server.requests.proposals import SWEEP_SECONDS
-from pyetcd.v2 import commands as v2
-from pyetcd.v3.errors import TOO_MANY_REQUESTS, UNAVAILABLE
-from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
+from pyetcd.protocol.messages.rpc import (
     Compare,
     CompareTarget,
     DeleteRangeRequest,
@@ -20,6 +14,12 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
+from pyetcd.protocol.v2_errors import EtcdError
+from pyetcd.protocol.v3_errors import TOO_MANY_REQUESTS, UNAVAILABLE
+from pyetcd.server.memory import budget
+from pyetcd.server.requests.held_writes import HeldWrites
+from pyetcd.server.requests.proposals import SWEEP_SECONDS
+from pyetcd.v2 import commands as v2
 from tests.pyetcd.server.applied import waiter
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, flood, set_quota

@@ -10,10 +10,10 @@ from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Reporter
 from pyetcd.monitoring.tolerance import tolerance_metrics
 from pyetcd.monitoring.verdict import Verdict, judge
+from pyetcd.protocol.messages.election import LeaderRequest
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.v3_errors import NO_LEADER, NOT_SENT, TIMED_OUT
 from pyetcd.server.serving import BEHIND, DISK_FULL, DISK_STALLED, HEALTH, NO_PROGRESS
-from pyetcd.v3.errors import NO_LEADER, NOT_SENT, TIMED_OUT
-from pyetcd.v3.messages.election import LeaderRequest
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from pyetcd.v3.services.leader_check import LeaderCheck
 from raft import Core
 from raft.consensus.leader import Leader

@@ -2,9 +2,9 @@
 
 import pytest
 
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server import snapshots
 from pyetcd.server.memory.budget import UNLIMITED
-from pyetcd.v3.messages.rpc import PutRequest
 from scripts.sim import Load
 from scripts.sim.loop import ProcessLoop
 from scripts.sim.member import SimulatedMember

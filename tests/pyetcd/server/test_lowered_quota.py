@@ -4,11 +4,11 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.http.budget import ConnectionBudget
+from pyetcd.protocol.messages.rpc import PutRequest
+from pyetcd.protocol.v3_errors import NO_SPACE
 from pyetcd.server import memory_guard
 from pyetcd.server.memory import plan as memory_plan
 from pyetcd.v3.compaction import AutoCompaction
-from pyetcd.v3.errors import NO_SPACE
-from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.protocol.v3_errors import NO_SPACE
 from pyetcd.server import memory_guard
 from pyetcd.server.memory import initial_size
 from pyetcd.server.memory import plan as memory_plan
-from pyetcd.v3.errors import NO_SPACE
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put

@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.parsers.urls import parse_urls_map
+from pyetcd.base.parsers.urls import parse_urls_map
 from pyetcd.server.cluster.membership import (
     BadMembers,
     IdExists,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyetcd.errors import RaftInternal
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.cluster.membership import (
     IdNotFound,
     LastMember,

@@ -2,15 +2,15 @@ import logging
 
 import pytest
 
-from pyetcd.scheduler import finish
+from pyetcd.base.scheduler import finish
+from pyetcd.base.system.memory import container_limit
+from pyetcd.protocol.messages.maintenance import StatusRequest
+from pyetcd.protocol.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
+from pyetcd.protocol.v3_errors import NO_SPACE
 from pyetcd.server import memory_guard
 from pyetcd.server.memory import budget
 from pyetcd.server.memory import plan as memory_plan
-from pyetcd.system.memory import container_limit
 from pyetcd.v2.commands import Delete
-from pyetcd.v3.errors import NO_SPACE
-from pyetcd.v3.messages.maintenance import StatusRequest
-from pyetcd.v3.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.server.container import Container

@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 
 from pyetcd.config import parse
+from pyetcd.protocol.messages.maintenance import AlarmType
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server import memory_guard
 from pyetcd.server.memory import budget
 from pyetcd.server.memory import plan as memory_plan
 from pyetcd.server.memory.budget import CHECK_SECONDS
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.machine.alarms import Alarm
-from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.server.container import Container
 from tests.pyetcd.v3.services.clients import Client

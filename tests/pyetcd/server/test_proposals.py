@@ -2,15 +2,15 @@
 
 import pytest
 
-from pyetcd.errors import EtcdError, KeyNotFound, NotSent, RaftInternal
-from pyetcd.scheduler import Scheduler
+from pyetcd.base.scheduler import Scheduler
+from pyetcd.protocol.messages.rpc import PutRequest, PutResponse
+from pyetcd.protocol.v2_errors import EtcdError, KeyNotFound, NotSent, RaftInternal
 from pyetcd.server.cluster.membership import NOT_UNDERSTOOD, LearnerNotReady
 from pyetcd.server.commands import COMMAND_VERSION, ReplaceMember, decode
 from pyetcd.server.requests import proposals
 from pyetcd.server.requests.proposals import SWEEP_SECONDS
 from pyetcd.v2.commands import Delete
 from pyetcd.v2.store import Event
-from pyetcd.v3.messages.rpc import PutRequest, PutResponse
 from raft import CONFIG, NO_ROOM, NORMAL, ProposalDropped, Rejected
 from scripts.sim import Load
 from scripts.sim.loop import ProcessLoop

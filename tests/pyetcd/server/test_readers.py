@@ -4,12 +4,12 @@ import gc
 
 import pytest
 
-from pyetcd.scheduler import finish
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server.memory import budget
 from pyetcd.v2.commands import Delete
 from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.trimming import EventTrimming
-from pyetcd.v3.messages.rpc import PutRequest
 from raft import SnapshotMeta
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v3.compacting import start

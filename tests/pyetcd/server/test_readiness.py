@@ -2,21 +2,21 @@
 
 import pytest
 
-from pyetcd.server.startup.readiness import COMPLAINT_SECONDS, PATIENCE_SECONDS
-from pyetcd.v3.errors import UNAVAILABLE, UNKNOWN_SERVICE, USER_NAME_EMPTY
-from pyetcd.v3.messages.auth_service import (
+from pyetcd.protocol.messages.auth_service import (
     AuthEnableRequest,
     AuthRoleAddRequest,
     AuthUserAddRequest,
     AuthUserGrantRoleRequest,
 )
-from pyetcd.v3.messages.health import HealthCheckRequest, ServingStatus
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.health import HealthCheckRequest, ServingStatus
+from pyetcd.protocol.messages.rpc import (
     PutRequest,
     RangeRequest,
     WatchCreateRequest,
     WatchRequest,
 )
+from pyetcd.protocol.v3_errors import UNAVAILABLE, UNKNOWN_SERVICE, USER_NAME_EMPTY
+from pyetcd.server.startup.readiness import COMPLAINT_SECONDS, PATIENCE_SECONDS
 from raft import PeerRejected
 from scripts.sim import Load
 from scripts.sim.member import SimulatedMember

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pyetcd.errors import RaftInternal
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.cluster.membership import LearnerNotReady
 from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.startup.replacement import (

@@ -4,9 +4,9 @@ import gc
 
 import pytest
 
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.server.requests.slow_requests import MAX_PER_SECOND, Cause, SlowRequest
 from pyetcd.server.requests.waiters import Waiter
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from raft.sim import SECOND
 from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put

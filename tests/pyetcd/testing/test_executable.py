@@ -13,9 +13,9 @@ import grpc
 import pytest
 
 from pyetcd.client import AsyncClient, ClientError, LeaseLost, Unavailable
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.testing import Cluster, Server
 from pyetcd.testing.gateway import call
-from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.testing.calls import put_for
 
 pytestmark = pytest.mark.slow

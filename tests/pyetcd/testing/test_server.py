@@ -17,9 +17,9 @@ from urllib.error import HTTPError, URLError
 
 import pytest
 
+from pyetcd.backup.reading import read
 from pyetcd.client import AsyncClient, KeyValue, Unavailable
 from pyetcd.config import ConfigError
-from pyetcd.maintenance.reading import read
 from pyetcd.testing import Server, network
 from pyetcd.testing.certificates import Authority
 from pyetcd.testing.gateway import call

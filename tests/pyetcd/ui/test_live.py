@@ -10,8 +10,8 @@ from urllib.request import urlopen
 import pytest
 
 from pyetcd.http import Router
+from pyetcd.member.pages import Ports, routes
 from pyetcd.monitoring.activity import Activity
-from pyetcd.pages import Ports, routes
 from pyetcd.ui.live import MAX_PAGES, Live
 from raft import DiskDurations, Durations, Leadership
 from tests.pyetcd.fake_server import FakeServer

@@ -10,7 +10,7 @@ import pytest
 
 import pyetcd.ui
 from pyetcd.http import Router
-from pyetcd.pages import Ports, routes
+from pyetcd.member.pages import Ports, routes
 from pyetcd.ui import Files
 from tests.support.http import Wire, request
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyetcd.errors import CompareFailed
+from pyetcd.protocol.v2_errors import CompareFailed
 from pyetcd.server.commands import BadCommand, Command, check_command
 from pyetcd.v2.commands import (
     CompareAndDelete,

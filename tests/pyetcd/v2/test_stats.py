@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from pyetcd.parsers.go_duration import to_text
+from pyetcd.base.parsers.go_duration import to_text
 from pyetcd.server.traffic import Traffic
 from pyetcd.v2.stats import leader_document, self_document
 from raft.transport import PeerStats

@@ -2,10 +2,9 @@
 
 from collections.abc import Callable
 
-from pyetcd.v3.errors import COMPACTED, V3Error
-from pyetcd.v3.messages import Parts
-from pyetcd.v3.messages.kv import Event, KeyValue
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Parts
+from pyetcd.protocol.messages.kv import Event, KeyValue
+from pyetcd.protocol.messages.rpc import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
     PutRequest,
@@ -16,6 +15,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.protocol.v3_errors import COMPACTED, V3Error
 from pyetcd.v3.transport.call import Call, Methods
 
 

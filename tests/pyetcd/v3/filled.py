@@ -3,7 +3,7 @@
 from enum import IntEnum
 from typing import Any
 
-from pyetcd.v3.messages import Message
+from pyetcd.protocol.messages import Message
 
 LEASE = 7
 # It is also a candidate for the lock and the election "secret".

@@ -2,27 +2,27 @@ from itertools import pairwise
 
 import pytest
 
-from pyetcd.bbolt import Database
-from pyetcd.scheduler import in_pieces
-from pyetcd.server.commands import DECLARED
-from pyetcd.server.memory import budget
-from pyetcd.server.memory.budget import CHECK_SECONDS
-from pyetcd.server.memory.readers import PACING_SECONDS
-from pyetcd.v3.compaction import PROTECTED_SECONDS
-from pyetcd.v3.errors import RESOURCE_EXHAUSTED, UNAVAILABLE
-from pyetcd.v3.machine.commands import Compact
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest, UsageRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
-from pyetcd.v3.messages.maintenance import SnapshotRequest
-from pyetcd.v3.messages.parts import release_pins
-from pyetcd.v3.messages.rpc import (
+from pyetcd.base.bbolt import Database
+from pyetcd.base.scheduler import in_pieces
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.browse import ChildrenRequest, SearchRequest, UsageRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
+from pyetcd.protocol.messages.maintenance import SnapshotRequest
+from pyetcd.protocol.messages.parts import release_pins
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
     TxnRequest,
 )
+from pyetcd.protocol.v3_errors import RESOURCE_EXHAUSTED, UNAVAILABLE
+from pyetcd.server.commands import DECLARED
+from pyetcd.server.memory import budget
+from pyetcd.server.memory.budget import CHECK_SECONDS
+from pyetcd.server.memory.readers import PACING_SECONDS
+from pyetcd.v3.compaction import PROTECTED_SECONDS
+from pyetcd.v3.machine.commands import Compact
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
 from tests.pyetcd.server.cluster import put as put_v2
 from tests.pyetcd.v3.compacting import start

@@ -5,10 +5,10 @@ from functools import partial
 
 import pytest
 
-from pyetcd.framing import frames as f
 from pyetcd.http.budget import DEFAULT_BUDGET_BYTES
-from pyetcd.v3.messages.message import prefixed
-from pyetcd.v3.messages.rpc import PutRequest, WatchCreateRequest, WatchRequest
+from pyetcd.protocol.framing import frames as f
+from pyetcd.protocol.messages.message import prefixed
+from pyetcd.protocol.messages.rpc import PutRequest, WatchCreateRequest, WatchRequest
 from scripts.sim.member import SimulatedMember
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.support.http import Wire, never, request

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.framing import frames as f
-from pyetcd.scheduler import SLICE_SECONDS
+from pyetcd.base.scheduler import SLICE_SECONDS
+from pyetcd.protocol.framing import frames as f
+from pyetcd.protocol.messages.message import prefixed
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
 from pyetcd.testing import Server
-from pyetcd.v3.messages.message import prefixed
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from tests.support.cpu_time import assert_below
 from tests.support.http2 import field
 

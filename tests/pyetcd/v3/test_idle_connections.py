@@ -3,9 +3,9 @@
 import grpc
 import pytest
 
+from pyetcd.protocol.messages.auth_service import AuthenticateRequest
+from pyetcd.protocol.messages.rpc import RangeRequest
 from pyetcd.testing import Server
-from pyetcd.v3.messages.auth_service import AuthenticateRequest
-from pyetcd.v3.messages.rpc import RangeRequest
 from scripts.harness.processes import wait_for
 from tests.pyetcd.v3.transport.grpc_calls import callable_of
 

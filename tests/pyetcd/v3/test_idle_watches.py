@@ -2,14 +2,14 @@
 
 import pytest
 
-from pyetcd.server.memory.budget import CHECK_SECONDS
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
     PutRequest,
     WatchCreateRequest,
     WatchRequest,
 )
+from pyetcd.server.memory.budget import CHECK_SECONDS
 from scripts.sim.options import Load
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
 from tests.pyetcd.v3.compacting import start

@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 import pytest
 
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.maintenance import HashKVRequest, SnapshotRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.maintenance import HashKVRequest, SnapshotRequest
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
     RangeRequest,

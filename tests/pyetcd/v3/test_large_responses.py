@@ -5,8 +5,8 @@ import tracemalloc
 import pytest
 
 from pyetcd.http.budget import STALLED_SECONDS
-from pyetcd.v3.messages.maintenance import SnapshotRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.maintenance import SnapshotRequest
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
     RangeRequest,

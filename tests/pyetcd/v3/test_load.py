@@ -5,8 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.v3.load import MAX_NAME_LENGTH, WINDOW_SECONDS, Load
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.rpc import (
     Compare,
     DeleteRangeRequest,
     PutRequest,
@@ -14,6 +13,7 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
+from pyetcd.v3.load import MAX_NAME_LENGTH, WINDOW_SECONDS, Load
 from pyetcd.v3.services.top import prefix_of
 
 

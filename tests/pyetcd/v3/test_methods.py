@@ -11,7 +11,14 @@ import pytest
 
 from pyetcd.config import JwtConfig
 from pyetcd.ctl.v3.routes import CACHED, route_of
-from pyetcd.v3.errors import (
+from pyetcd.protocol.messages import Encoded, Message
+from pyetcd.protocol.messages import auth_service as auth
+from pyetcd.protocol.messages.cluster import MemberAddRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.maintenance import AlarmRequest
+from pyetcd.protocol.messages.parts import json_pieces
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest, RangeResponse
+from pyetcd.protocol.v3_errors import (
     INVALID_TOKEN,
     NOT_SUPPORTED_BY_LEARNERS,
     OLD_AUTH_REVISION,
@@ -20,13 +27,6 @@ from pyetcd.v3.errors import (
     V3Error,
 )
 from pyetcd.v3.machine.permissions import may_put, root_only
-from pyetcd.v3.messages import Encoded, Message
-from pyetcd.v3.messages import auth_service as auth
-from pyetcd.v3.messages.cluster import MemberAddRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.maintenance import AlarmRequest
-from pyetcd.v3.messages.parts import json_pieces
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest, RangeResponse
 from pyetcd.v3.methods import METHODS, PUBLIC
 from pyetcd.v3.row import Json, Lifetime, Row, Served, Touches, by_name, by_request
 from tests.pyetcd.server.cluster import SimulatedCluster

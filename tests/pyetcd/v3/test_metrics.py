@@ -8,11 +8,11 @@ from prometheus_client.parser import text_string_to_metric_families
 import pyetcd.monitoring.exposition  # noqa: F401 (otherwise the first page comes later)
 from pyetcd.config import parse
 from pyetcd.monitoring.prometheus import MetricsPage
-from pyetcd.v3.errors import OK, UNAVAILABLE
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.maintenance import AlarmType
+from pyetcd.protocol.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
+from pyetcd.protocol.v3_errors import OK, UNAVAILABLE
 from pyetcd.v3.machine.alarms import Alarm
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
 from pyetcd.v3.metrics import v3_metrics
 from pyetcd.v3.transport.counts import CallCounts
 from tests.pyetcd.server.cluster import SimulatedCluster

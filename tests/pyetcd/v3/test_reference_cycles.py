@@ -15,11 +15,11 @@ import pytest
 
 from pyetcd.http import Request
 from pyetcd.http.streams import Http2Stream
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.lock import LockRequest
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, PutRequest
 from pyetcd.testing import Server
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.lock import LockRequest
-from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, PutRequest
 from scripts.harness.processes import wait_for
 from tests.pyetcd.v3.transport.grpc_calls import call, callable_of
 from tests.support.http import request

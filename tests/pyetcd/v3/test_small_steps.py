@@ -6,11 +6,11 @@ import grpc
 import pytest
 
 from pyetcd.client import Client
+from pyetcd.protocol.messages.lease import LeaseLeasesRequest
+from pyetcd.protocol.messages.maintenance import HashKVRequest
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest
 from pyetcd.server import consistency_check
 from pyetcd.testing import Server
-from pyetcd.v3.messages.lease import LeaseLeasesRequest
-from pyetcd.v3.messages.maintenance import HashKVRequest
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest
 from pyetcd.v3.store import keys, ranges
 from raft.sim import Options
 from raft.sim.small_steps import limits_of

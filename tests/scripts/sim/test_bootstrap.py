@@ -11,12 +11,12 @@ from pathlib import Path
 import pytest
 
 import raft
-from pyetcd.bootstrap.founding import QUIET_SECONDS
-from pyetcd.bootstrap.new_id import NAME as NEW_MEMBER_ID
+from pyetcd.member.bootstrap.founding import QUIET_SECONDS
+from pyetcd.protocol.messages.maintenance import AlarmType
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server.server import MemberServer
+from pyetcd.server.startup.new_id import NAME as NEW_MEMBER_ID
 from pyetcd.v3.machine.commands import SetAlarm
-from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.messages.rpc import PutRequest
 from raft.testing import virtual_time
 from scripts.sim.bootstrap import Machine, Site, simulate
 from scripts.sim.bootstrap.site import SPLIT_SECONDS

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from pyetcd.v3.messages.kv import Event, EventType, KeyValue
+from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
 from raft.sim import Options, Outcome, Unsafe, Verdict, World
 from scripts.sim.coordination import Scenario, Workload, draw_scenario, parse, simulate_scenario
 from scripts.sim.coordination.exclusion import Exclusion, Hold, Mode

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.v3 import errors
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages.kv import Event, KeyValue
-from pyetcd.v3.messages.maintenance import SnapshotResponse
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
+from pyetcd.protocol import v3_errors as errors
+from pyetcd.protocol.messages.kv import Event, KeyValue
+from pyetcd.protocol.messages.maintenance import SnapshotResponse
+from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
+from pyetcd.protocol.v3_errors import V3Error
 from raft.sim import MILLISECOND, SECOND, Options, Unsafe, World
 from scripts.sim.network.link import Capacity, Link
 from scripts.sim.records.v3 import ALL, V3History

@@ -6,13 +6,11 @@ from typing import Any
 
 import pytest
 
-from pyetcd.v3.errors import COMPACTED, LEASE_EXISTS, V3Error
-from pyetcd.v3.machine.users import Permission, User, V3Auth
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.auth import Type
-from pyetcd.v3.messages.kv import Event, EventType, KeyValue
-from pyetcd.v3.messages.lease import LeaseGrantResponse, LeaseRevokeResponse
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.auth import Type
+from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
+from pyetcd.protocol.messages.lease import LeaseGrantResponse, LeaseRevokeResponse
+from pyetcd.protocol.messages.rpc import (
     CompactionResponse,
     LeaseKeepAliveResponse,
     RangeResponse,
@@ -21,6 +19,8 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
     WatchResponse,
 )
+from pyetcd.protocol.v3_errors import COMPACTED, LEASE_EXISTS, V3Error
+from pyetcd.v3.machine.users import Permission, User, V3Auth
 from pyetcd.v3.store import Store
 from raft.sim import MILLISECOND, SECOND, Options, Unsafe, World
 from scripts.sim.records.v3 import V3History, V3Lease

@@ -8,6 +8,7 @@ from typing import Final
 
 import click
 
+from pyetcd.base.step_size import StepSize
 from pyetcd.client.errors import Refused, Unavailable, has_hint
 from pyetcd.client.v3.watch import Batch, EventStream
 from pyetcd.client.v3.watch_connection import Compacted, Disconnected
@@ -18,10 +19,9 @@ from pyetcd.ctl.v3.mirror.changes import PROGRESS_KEYS, Progress, Step, joined
 from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.output import header_of, text
 from pyetcd.ctl.v3.transactions import nested
-from pyetcd.step_size import StepSize
-from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.lease import (
+from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.lease import (
     LeaseGrantRequest,
     LeaseGrantResponse,
     LeaseRevokeRequest,

@@ -1,5 +1,5 @@
 // The live state of all members: one stream of events from each of them.
-// pyetcd/ui/live.py describes the events. `pyetcdctl ui` merges the streams; see pyetcd/ui/local/live.py.
+// pyetcd/ui/live.py describes the events. `pyetcdctl ui` merges the streams; see pyetcd/ctl/local_ui/live.py.
 
 import { hasButtons, localServer, memberUrls } from "../settings.js";
 

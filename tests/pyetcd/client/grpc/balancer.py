@@ -4,7 +4,7 @@ import asyncio
 from typing import Self
 from urllib.parse import urlsplit
 
-from pyetcd.framing.frames import PREFACE
+from pyetcd.protocol.framing.frames import PREFACE
 
 
 class Balancer:

@@ -10,9 +10,9 @@ from pyetcd.client.endpoints import Ranked
 from pyetcd.client.grpc.protocol import STREAM_WINDOW
 from pyetcd.client.transport import CHECK_SECONDS
 from pyetcd.client.v3.lease import keep_alive
-from pyetcd.framing import frames
-from pyetcd.v3.messages.message import prefixed
-from pyetcd.v3.messages.rpc import WatchResponse
+from pyetcd.protocol.framing import frames
+from pyetcd.protocol.messages.message import prefixed
+from pyetcd.protocol.messages.rpc import WatchResponse
 from raft.testing.virtual_time import virtual_time
 from tests.pyetcd.client.grpc.virtual_server import (
     OTHER_URL,

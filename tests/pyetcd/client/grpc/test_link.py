@@ -17,10 +17,10 @@ from pyetcd.client.grpc.protocol import STREAM_WINDOW
 from pyetcd.client.messages import fields_of
 from pyetcd.client.v3 import kv
 from pyetcd.client.v3.gateway import GatewayClient
-from pyetcd.framing import frames
+from pyetcd.protocol.framing import frames
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import RangeResponse, ResponseHeader
 from pyetcd.testing import Server
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import RangeResponse, ResponseHeader
 from tests.pyetcd.client.grpc.balancer import Balancer
 from tests.pyetcd.client.grpc.channels import channels_of, shorten_wait_for_sign_of_life
 from tests.raft.transport.members import until

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from pyetcd.client.grpc.methods import COMMON, all_methods, common_headers, headers_of
 from pyetcd.client.grpc.protocol import NO_STATUS, STREAM_WINDOW, Call, GrpcConnection, NotHttp2
 from pyetcd.client.transport import Address
-from pyetcd.framing import frames
-from pyetcd.framing.frames import Http2Error, frame, number
-from pyetcd.v3.messages.message import prefixed
+from pyetcd.protocol.framing import frames
+from pyetcd.protocol.framing.frames import Http2Error, frame, number
+from pyetcd.protocol.messages.message import prefixed
 
 HEADERS = headers_of(b"/a/b", common_headers(Address("etcd", 2379, False, "")), {})
 GRPC = [(":status", "200"), ("content-type", "application/grpc")]

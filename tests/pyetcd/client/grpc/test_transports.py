@@ -16,7 +16,7 @@ from pyetcd.client.exchange import BlockingTransport
 from pyetcd.client.transport import CONTINUE_SECONDS, Address
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import keep_alive
-from pyetcd.framing import frames
+from pyetcd.protocol.framing import frames
 from raft.testing.virtual_time import virtual_time
 from tests.pyetcd.client.grpc.virtual_server import (
     GRPC,

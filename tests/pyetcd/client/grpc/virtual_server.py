@@ -16,8 +16,8 @@ from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.grpc import blocking
 from pyetcd.client.grpc.methods import PROBE
 from pyetcd.client.transport import Address
-from pyetcd.v3.messages.message import prefixed
-from pyetcd.v3.messages.rpc import LeaseKeepAliveResponse, ResponseHeader
+from pyetcd.protocol.messages.message import prefixed
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveResponse, ResponseHeader
 from raft.testing.virtual_time import virtual_time
 
 # Every response begins with its header, so this one suits all methods.

@@ -8,4 +8,4 @@ from tests.pyetcd.client.v2.fake_cluster import now
 @pytest.fixture
 def loop_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the client read the event loop's clock, which may be virtual."""
-    monkeypatch.setattr("pyetcd.system.real_time.monotonic", now)
+    monkeypatch.setattr("pyetcd.base.system.real_time.monotonic", now)

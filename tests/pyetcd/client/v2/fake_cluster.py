@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl, urlsplit
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import CONTINUE_SECONDS, NoAnswer, NoSignOfLife, OnHeader
 from pyetcd.client.v2 import Attempt, Client, Event, Node
-from pyetcd.errors import EtcdError, KeyExists, KeyNotFound
+from pyetcd.protocol.v2_errors import EtcdError, KeyExists, KeyNotFound
 from tests.pyetcd.client.v2.fake_member import InOrder
 
 URLS = ("http://a:1", "http://b:1", "http://c:1")

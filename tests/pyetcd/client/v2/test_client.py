@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from pyetcd.client.v2 import Client, NoEndpoints, NotEtcd, Refused, Unavailable
-from pyetcd.errors import KeyNotFound
+from pyetcd.protocol.v2_errors import KeyNotFound
 from tests.pyetcd.client.v2.fake_member import FakeMember, event, member
 
 pytestmark = pytest.mark.asyncio

@@ -9,7 +9,7 @@ import pytest
 from pyetcd.client.renewal import MAX_HOLDER_WATCHES
 from pyetcd.client.transport import NoAnswer
 from pyetcd.client.v2 import Attempt, Election, Lock, LockLost, Unavailable
-from pyetcd.errors import EventIndexCleared
+from pyetcd.protocol.v2_errors import EventIndexCleared
 from tests.pyetcd.client.v2.fake_cluster import FakeCluster, State, cancel, now
 from tests.support.virtual_time import virtual
 
@@ -129,7 +129,7 @@ async def test_lock_is_lost_when_its_ttl_passes_without_a_refresh(state: State) 
 async def test_held_is_false_after_a_pause_longer_than_the_ttl(monkeypatch) -> None:
     async with Lock(FakeCluster().client(), "l", ttl_seconds=9) as lock:
         assert lock.held
-        monkeypatch.setattr("pyetcd.system.real_time.monotonic", lambda: now() + 9)
+        monkeypatch.setattr("pyetcd.base.system.real_time.monotonic", lambda: now() + 9)
         assert not lock.held
 
 

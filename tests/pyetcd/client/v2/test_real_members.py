@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from pyetcd.client.v2 import Client, Lock, Unavailable, Watcher
-from pyetcd.errors import EventIndexCleared
+from pyetcd.protocol.v2_errors import EventIndexCleared
 from pyetcd.testing import Cluster, Server
 from tests.pyetcd.client.v2.fake_member import InOrder
 from tests.pyetcd.client.v3.servers import command_of

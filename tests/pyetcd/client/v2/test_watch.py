@@ -3,7 +3,7 @@
 import pytest
 
 from pyetcd.client.v2 import Client, Unavailable, Watcher
-from pyetcd.errors import EventIndexCleared
+from pyetcd.protocol.v2_errors import EventIndexCleared
 from tests.pyetcd.client.v2.fake_member import FakeMember, InOrder, event
 
 pytestmark = pytest.mark.asyncio

@@ -7,7 +7,7 @@ from typing import Self
 from urllib.parse import urlsplit
 
 from pyetcd.client import AsyncClient
-from pyetcd.framing import frames
+from pyetcd.protocol.framing import frames
 from tests.support.other_servers import running_haproxy
 
 

@@ -119,7 +119,7 @@ async def test_rejection_is_final_for_a_client_without_a_user() -> None:
 
 @virtual
 async def test_silence_is_measured_from_the_last_message(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("pyetcd.system.real_time.monotonic", asyncio.get_running_loop().time)
+    monkeypatch.setattr("pyetcd.base.system.real_time.monotonic", asyncio.get_running_loop().time)
     connection = WatchConnection(ScriptedGateway(CREATED, progress(5)), {})
     await connection.open()
     await asyncio.sleep(100)

@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
+from pyetcd.protocol.v3_errors import NO_LEADER, NOT_SENT, TIMED_OUT
 from pyetcd.testing import Server
-from pyetcd.v3.errors import NO_LEADER, NOT_SENT, TIMED_OUT
 from tests.pyetcd.client.v2.fake_member import FakeMember
 from tests.pyetcd.ctl.commands import Ctl
 

@@ -4,7 +4,7 @@ import pytest
 
 from pyetcd.ctl.v3.mirror.changes import Changes, Progress, Step, joined
 from pyetcd.ctl.v3.transactions import nested
-from pyetcd.v3.messages.rpc import PutRequest, RequestOp
+from pyetcd.protocol.messages.rpc import PutRequest, RequestOp
 
 
 def step(revision: int, changes: Changes) -> Step:

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V2_IS_OPEN, V3_IS_OPEN
 from pyetcd.ctl.main import run
+from pyetcd.protocol.open_access import GUESTS_ARE_ADMITTED, V2_IS_OPEN, V3_IS_OPEN
 from pyetcd.testing import Server
 
 NOTE = "Note: the {} API, which has separate keys, has {}; run: {}\n"

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.bootstrap.data_dir import UNFINISHED
+from pyetcd.backup.backup import summarize
+from pyetcd.backup.creating import SKIPPED_REVISIONS
+from pyetcd.backup.reading import read
 from pyetcd.config import parse
 from pyetcd.ctl.main import run
 from pyetcd.ctl.restore import NO_LATER_USERS
-from pyetcd.maintenance.backup import summarize
-from pyetcd.maintenance.creating import SKIPPED_REVISIONS
-from pyetcd.maintenance.reading import read
+from pyetcd.server.startup.data_dir import UNFINISHED
 from pyetcd.testing import Cluster, Server
 from scripts.harness.real_etcd import ETCDUTL, needs_etcd
 

@@ -7,9 +7,9 @@ import pytest
 
 from pyetcd.client import Client
 from pyetcd.ctl.main import run
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.testing import Cluster, Server
 from pyetcd.testing.gateway import call
-from pyetcd.v3.messages.rpc import PutRequest
 from scripts.harness.processes import wait_for
 
 pytestmark = pytest.mark.slow

@@ -1,4 +1,4 @@
-"""`pyetcdctl ui` as a command. tests/pyetcd/ui/test_local.py covers its server."""
+"""`pyetcdctl ui` as a command. tests/pyetcd/ctl/test_local_ui.py covers its server."""
 
 import stat
 from pathlib import Path

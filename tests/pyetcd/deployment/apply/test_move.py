@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
+from pyetcd.backup.move import LogEnd
 from pyetcd.deployment.apply.move import choose_source
-from pyetcd.maintenance.move import LogEnd
 from pyetcd.server.branches.revision_floor import Revisions
 from pyetcd.server.cluster.membership import Member
 

@@ -8,10 +8,10 @@ from typing import Any
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.http import HttpAudit
 from pyetcd.audit.log import AuditLog
-from pyetcd.authentication.passwords import Requester
-from pyetcd.errors import RaftInternal
+from pyetcd.base.passwords import Requester
+from pyetcd.base.scheduler import Scheduler
 from pyetcd.http import Request, Route, Router
-from pyetcd.scheduler import Scheduler
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.commands import Command, encode
 from pyetcd.server.memory.budget import StateBudget
 from pyetcd.server.requests.proposals import ReadDone

@@ -5,9 +5,9 @@ With `holds`, the proposals wait until the test applies them.
 
 from collections.abc import Callable, Sequence
 
-from pyetcd.authentication.passwords import Bcrypt
+from pyetcd.base.passwords import Bcrypt
+from pyetcd.base.scheduler import Scheduler
 from pyetcd.http import Route, Router
-from pyetcd.scheduler import Scheduler
 from pyetcd.server.apply import Applier
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.commands import Command, encode

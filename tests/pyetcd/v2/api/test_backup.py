@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.errors import RaftInternal
+from pyetcd.backup.reading import NoObserver
+from pyetcd.base.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.http import Route, Router
 from pyetcd.http.budget import WINDOW_BYTES
-from pyetcd.maintenance.reading import NoObserver
-from pyetcd.scheduler import SLICE_SECONDS, Scheduler
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.apply import Applier
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.requests.proposals import ReadDone

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.errors import RaftInternal
+from pyetcd.base.scheduler import SLICE_SECONDS
 from pyetcd.http.form import FORM_BYTES
-from pyetcd.scheduler import SLICE_SECONDS
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.commands import Command
 from pyetcd.server.requests.waiters import PermissionsChanged
 from pyetcd.v2.commands import (

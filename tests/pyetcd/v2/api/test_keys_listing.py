@@ -6,8 +6,8 @@ from itertools import count, pairwise
 
 import pytest
 
+from pyetcd.base.scheduler import SLICE_SECONDS
 from pyetcd.http.budget import WINDOW_BYTES
-from pyetcd.scheduler import SLICE_SECONDS
 from tests.pyetcd.v2.api.direct import NOW, Client
 from tests.support.cpu_time import assert_below, seconds_of
 

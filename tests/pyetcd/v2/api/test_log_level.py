@@ -5,7 +5,7 @@ import logging
 
 import pytest
 
-from pyetcd.system import logs
+from pyetcd.base.system import logs
 from pyetcd.v2.api.log_level import set_log_level
 from tests.support.http import Response, Wire, request
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from pyetcd.errors import RaftInternal
 from pyetcd.http import Route, Router
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.cluster.membership import (
     IdExists,
     IdNotFound,

@@ -4,8 +4,8 @@ from dataclasses import asdict
 
 import pytest
 
-from pyetcd.errors import EtcdError
 from pyetcd.http import Request
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.v2.api.parameters import NONE, Parameters, read_parameters
 from tests.support.http import Wire, request
 

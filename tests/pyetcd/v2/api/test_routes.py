@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from pyetcd import pages
-from pyetcd.authentication.passwords import Bcrypt
+from pyetcd.base.passwords import Bcrypt
 from pyetcd.http import Router, cors
+from pyetcd.member import pages
 from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.monitoring.pages import Pages
 from pyetcd.v2.api import V2Api

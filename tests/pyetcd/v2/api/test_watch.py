@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from pyetcd.scheduler import SLICE_SECONDS
+from pyetcd.base.scheduler import SLICE_SECONDS
 from pyetcd.v2.api.watch import HEAD_SECONDS, WATCHERS_PER_STEP, Watches
 from pyetcd.v2.store import PathWatcher, Store
 from tests.pyetcd.v2.api.direct import NOW, Client

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyetcd.errors import EventIndexCleared
+from pyetcd.protocol.v2_errors import EventIndexCleared
 from pyetcd.v2.store import Store
 from tests.pyetcd.v2.store.expirations import at
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.errors import SMALL_CHARACTERS, CompareFailed, escape
+from pyetcd.protocol.v2_errors import SMALL_CHARACTERS, CompareFailed, escape
 from pyetcd.v2.store import Expiration, Store
 from pyetcd.v2.store.go_json import time_text, ttl_seconds
 

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 import pyetcd.v2.store.listing as listing_module
-from pyetcd.errors import EtcdError, InvalidField
+from pyetcd.protocol.v2_errors import EtcdError, InvalidField
 from pyetcd.v2.store import Store
 from pyetcd.v2.store.listing import PIECE_BYTES
 from pyetcd.v2.store.tree import MAX_DEPTH

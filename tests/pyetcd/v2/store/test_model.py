@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.errors import EtcdError
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.v2.store import Store
 from pyetcd.v2.store.go_json import time_text, ttl_seconds
 from tests.pyetcd.v2.store.expirations import at

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from pyetcd.errors import EtcdError
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.v2.store import Store
 from tests.pyetcd.v2.store.expirations import at
 

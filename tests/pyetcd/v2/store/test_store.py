@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from pyetcd.errors import (
+from pyetcd.protocol.v2_errors import (
     CompareFailed,
     DirectoryNotEmpty,
     KeyExists,

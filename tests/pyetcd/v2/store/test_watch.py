@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from pyetcd.errors import EtcdError
+from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.v2.store import Event, Store
 from tests.pyetcd.v2.store.expirations import at
 

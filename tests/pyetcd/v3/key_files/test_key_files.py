@@ -8,11 +8,11 @@ import yaml
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.v3.key_files import documents
 from pyetcd.v3.key_files.documents import InvalidFile, Node, parse
 from pyetcd.v3.key_files.reading import KeyFileReader
 from pyetcd.v3.key_files.writing import to_text
-from pyetcd.v3.messages.kv import KeyValue
 
 seeded = settings(derandomize=True, deadline=None, max_examples=100, database=None)
 

@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from pyetcd.protocol.messages.browse import ChildrenRequest, OutlineResponse
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.machine import browse
 from pyetcd.v3.machine.permissions import ALL_KEYS, KeyRange, KeyRanges
-from pyetcd.v3.messages.browse import ChildrenRequest, OutlineResponse
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.store import Store
 
 _NAMES = st.sampled_from(

@@ -7,8 +7,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.bbolt import Database, DatabaseWriter, Row
-from pyetcd.scheduler import finish
+from pyetcd.base.bbolt import Database, DatabaseWriter, Row
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages.auth import Type, User
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp
+from pyetcd.protocol.messages.rpc import TxnRequest as Txn
+from pyetcd.protocol.messages.storage import StoredLease
 from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.v3.machine.commands import AddRole, AddUser, EnableAuth, GrantPermission, GrantRole
 from pyetcd.v3.machine.database import (
@@ -21,11 +26,6 @@ from pyetcd.v3.machine.database import (
     read_store,
 )
 from pyetcd.v3.machine.users import V3Auth
-from pyetcd.v3.messages.auth import Type, User
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp
-from pyetcd.v3.messages.rpc import TxnRequest as Txn
-from pyetcd.v3.messages.storage import StoredLease
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import MAX_TTL
 from pyetcd.v3.store.version import Version

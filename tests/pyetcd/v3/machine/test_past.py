@@ -6,14 +6,14 @@ from random import Random
 
 import pytest
 
-from pyetcd.v3.errors import V3Error
+from pyetcd.protocol.messages.history import ChangesRequest, CompareRequest, Outcome
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.machine import past
 from pyetcd.v3.machine.commands import Revert, Undo
 from pyetcd.v3.machine.past import Changes, Comparison, Reversion, count_examined
 from pyetcd.v3.machine.permissions import ALL_KEYS
 from pyetcd.v3.machine.revision_times import RevisionTimes
-from pyetcd.v3.messages.history import ChangesRequest, CompareRequest, Outcome
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.store import Store
 
 # Ranges, and the keys in them

@@ -4,29 +4,27 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRange, KeyRanges, may_put
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.auth_service import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.auth_service import (
     AuthRoleGetRequest,
     AuthUserGetRequest,
     AuthUserListRequest,
 )
-from pyetcd.v3.messages.cluster import MemberAddRequest, MemberListRequest
-from pyetcd.v3.messages.lease import (
+from pyetcd.protocol.messages.cluster import MemberAddRequest, MemberListRequest
+from pyetcd.protocol.messages.lease import (
     LeaseGrantRequest,
     LeaseLeasesRequest,
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
 )
-from pyetcd.v3.messages.maintenance import (
+from pyetcd.protocol.messages.maintenance import (
     AlarmAction,
     AlarmRequest,
     DefragmentRequest,
     SnapshotRequest,
     StatusRequest,
 )
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     Compare,
     DeleteRangeRequest,
@@ -37,6 +35,8 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     WatchCreateRequest,
 )
+from pyetcd.protocol.v3_errors import V3Error
+from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRange, KeyRanges, may_put
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.store.leases import Lease, Leases
 

@@ -7,9 +7,7 @@ from itertools import count
 import pytest
 
 from pyetcd.ctl.v3.transactions import nested
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.machine.requests import check_fields, check_txn, max_fields
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.rpc import (
     Compare,
     DeleteRangeRequest,
     PutRequest,
@@ -17,6 +15,8 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
+from pyetcd.protocol.v3_errors import V3Error
+from pyetcd.v3.machine.requests import check_fields, check_txn, max_fields
 
 
 def put(key: bytes, **options: object) -> RequestOp:

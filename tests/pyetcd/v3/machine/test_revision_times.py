@@ -4,14 +4,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyetcd.scheduler import finish
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server.commands import decode, encode
 from pyetcd.v3.machine import revision_times
 from pyetcd.v3.machine.commands import Compact, SetClock
 from pyetcd.v3.machine.revision_times import MAX_OLD_TIMES, Origin, RevisionTimes, UncertainTime
 from pyetcd.v3.machine.runs import MAX_DISTANCE, Runs
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages.rpc import PutRequest
 from raft.types import LAST_TIME
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client

@@ -3,9 +3,11 @@
 import msgpack
 import pytest
 
-from pyetcd.scheduler import finish
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages.maintenance import AlarmType
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from pyetcd.protocol.v3_errors import LEASE_NOT_FOUND, V3Error
 from pyetcd.server.commands import BadCommand, Command, check_command
-from pyetcd.v3.errors import LEASE_NOT_FOUND, V3Error
 from pyetcd.v3.machine.commands import (
     AddToken,
     AddUser,
@@ -15,8 +17,6 @@ from pyetcd.v3.machine.commands import (
     SetAlarm,
 )
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages.maintenance import AlarmType
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 
 
 @pytest.mark.parametrize(

@@ -2,9 +2,10 @@
 
 import pytest
 
+from pyetcd.protocol import v3_errors as errors
+from pyetcd.protocol.messages.auth import Type
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.server.commands import Command
-from pyetcd.v3 import errors
-from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.commands import (
     AddRole,
     AddToken,
@@ -21,7 +22,6 @@ from pyetcd.v3.machine.commands import (
     RevokeRole,
 )
 from pyetcd.v3.machine.users import MAX_TOKENS, BadAuth, Permission, User, V3Auth
-from pyetcd.v3.messages.auth import Type
 from pyetcd.v3.store.leases import NANOSECONDS
 from tests.pyetcd.server.applied import captured, change_auth
 

@@ -8,11 +8,11 @@ from pyetcd.audit.log import AuditLog
 from pyetcd.config import parse
 from pyetcd.http.budget import WINDOW_BYTES, ConnectionBudget
 from pyetcd.http.outbox import UNREAD_SECONDS
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.parts import messages_in, release_pins
+from pyetcd.protocol.messages.rpc import PutRequest
+from pyetcd.protocol.v3_errors import UNAVAILABLE, V3Error
 from pyetcd.server.memory.budget import UNLIMITED
-from pyetcd.v3.errors import UNAVAILABLE, V3Error
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.parts import messages_in, release_pins
-from pyetcd.v3.messages.rpc import PutRequest
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services import methods
 from pyetcd.v3.services.quota import Quota

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.browse import ChildrenResponse
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.browse import ChildrenResponse
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 
 

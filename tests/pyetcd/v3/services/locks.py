@@ -1,8 +1,8 @@
 """Calls the Lock service of a simulated cluster."""
 
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.lock import LockRequest
-from pyetcd.v3.messages.rpc import RangeRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.lock import LockRequest
+from pyetcd.protocol.messages.rpc import RangeRequest
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 

@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from typing import Any
 
-from pyetcd.v3.messages.auth import Permission, Type
-from pyetcd.v3.messages.auth_service import (
+from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.auth_service import (
     AuthEnableRequest,
     AuthenticateRequest,
     AuthRoleAddRequest,

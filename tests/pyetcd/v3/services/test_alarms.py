@@ -2,17 +2,16 @@
 
 import pytest
 
-from pyetcd.v3.errors import CORRUPT, INVALID_ARGUMENT, NO_SPACE, TIMED_OUT
-from pyetcd.v3.messages.auth_service import AuthRoleAddRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.maintenance import (
+from pyetcd.protocol.messages.auth_service import AuthRoleAddRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.maintenance import (
     AlarmAction,
     AlarmMember,
     AlarmRequest,
     AlarmType,
     StatusRequest,
 )
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
     PutRequest,
@@ -20,6 +19,7 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
+from pyetcd.protocol.v3_errors import CORRUPT, INVALID_ARGUMENT, NO_SPACE, TIMED_OUT
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v3.services.clients import Client, set_quota

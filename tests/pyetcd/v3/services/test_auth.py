@@ -7,20 +7,8 @@ from typing import Any
 import pytest
 
 from pyetcd.config import JwtConfig
-from pyetcd.v3.errors import (
-    AUTH_FAILED,
-    AUTH_NOT_ENABLED,
-    INVALID_TOKEN,
-    OLD_AUTH_REVISION,
-    PERMISSION_NOT_GIVEN,
-    PERMISSION_REFUSED,
-    UNAVAILABLE,
-    UNKNOWN,
-    USER_NAME_EMPTY,
-)
-from pyetcd.v3.machine.commands import ChangePassword, RevokeLease, RevokePermission
-from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
-from pyetcd.v3.messages.auth_service import (
+from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
+from pyetcd.protocol.messages.auth_service import (
     AuthDisableRequest,
     AuthEnableRequest,
     AuthenticateRequest,
@@ -39,16 +27,21 @@ from pyetcd.v3.messages.auth_service import (
     AuthUserListRequest,
     AuthUserRevokeRoleRequest,
 )
-from pyetcd.v3.messages.election import CampaignRequest, LeaderRequest
-from pyetcd.v3.messages.lease import (
+from pyetcd.protocol.messages.election import CampaignRequest, LeaderRequest
+from pyetcd.protocol.messages.lease import (
     LeaseGrantRequest,
     LeaseLeasesRequest,
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
 )
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
-from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType, SnapshotRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages.maintenance import (
+    AlarmAction,
+    AlarmRequest,
+    AlarmType,
+    SnapshotRequest,
+)
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeRequest,
     LeaseKeepAliveRequest,
     PutRequest,
@@ -59,6 +52,18 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
     WatchRequest,
 )
+from pyetcd.protocol.v3_errors import (
+    AUTH_FAILED,
+    AUTH_NOT_ENABLED,
+    INVALID_TOKEN,
+    OLD_AUTH_REVISION,
+    PERMISSION_NOT_GIVEN,
+    PERMISSION_REFUSED,
+    UNAVAILABLE,
+    UNKNOWN,
+    USER_NAME_EMPTY,
+)
+from pyetcd.v3.machine.commands import ChangePassword, RevokeLease, RevokePermission
 from scripts.sim.records.v2_rights import hash_of
 from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.server.cluster import SimulatedCluster, propose

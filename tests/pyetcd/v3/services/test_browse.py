@@ -5,13 +5,9 @@ from typing import Any
 
 import pytest
 
-from pyetcd.server.commands import Command
-from pyetcd.v3.errors import INVALID_ARGUMENT, INVALID_TOKEN, PERMISSION_REFUSED
-from pyetcd.v3.machine.browse import MAX_SEARCH_BYTES, MAX_SEARCH_WORDS, STEP_BYTES, Search
-from pyetcd.v3.machine.commands import GrantPermission, RevokePermission
-from pyetcd.v3.messages import Message, Parts
-from pyetcd.v3.messages.auth import Permission, Type
-from pyetcd.v3.messages.auth_service import (
+from pyetcd.protocol.messages import Message, Parts
+from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.auth_service import (
     AuthEnableRequest,
     AuthenticateRequest,
     AuthRoleAddRequest,
@@ -19,16 +15,20 @@ from pyetcd.v3.messages.auth_service import (
     AuthUserAddRequest,
     AuthUserGrantRoleRequest,
 )
-from pyetcd.v3.messages.browse import (
+from pyetcd.protocol.messages.browse import (
     CallerRequest,
     ChildrenRequest,
     ChildrenResponse,
     SearchRequest,
     UsageRequest,
 )
-from pyetcd.v3.messages.candidates import CandidatesRequest
-from pyetcd.v3.messages.parts import json_pieces
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
+from pyetcd.protocol.messages.candidates import CandidatesRequest
+from pyetcd.protocol.messages.parts import json_pieces
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
+from pyetcd.protocol.v3_errors import INVALID_ARGUMENT, INVALID_TOKEN, PERMISSION_REFUSED
+from pyetcd.server.commands import Command
+from pyetcd.v3.machine.browse import MAX_SEARCH_BYTES, MAX_SEARCH_WORDS, STEP_BYTES, Search
+from pyetcd.v3.machine.commands import GrantPermission, RevokePermission
 from pyetcd.v3.store import Store
 from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.server.cluster import SimulatedCluster

@@ -2,8 +2,8 @@ from random import Random
 
 import pytest
 
-from pyetcd.scheduler import finish
-from pyetcd.v3.messages.rpc import (
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
     RangeRequest,

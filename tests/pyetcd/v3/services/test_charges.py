@@ -2,19 +2,23 @@
 
 import pytest
 
-from pyetcd.v3.errors import TOO_MANY_REQUESTS, V3Error
-from pyetcd.v3.messages.browse import SearchRequest
-from pyetcd.v3.messages.history import ChangesRequest, CompareRequest, RevertRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest
-from pyetcd.v3.messages.lock import LockRequest
-from pyetcd.v3.messages.maintenance import SnapshotRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.browse import SearchRequest
+from pyetcd.protocol.messages.history import ChangesRequest, CompareRequest, RevertRequest
+from pyetcd.protocol.messages.lease import (
+    LeaseGrantRequest,
+    LeaseLeasesRequest,
+    LeaseTimeToLiveRequest,
+)
+from pyetcd.protocol.messages.lock import LockRequest
+from pyetcd.protocol.messages.maintenance import SnapshotRequest
+from pyetcd.protocol.messages.rpc import (
     LeaseKeepAliveRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
     TxnRequest,
 )
+from pyetcd.protocol.v3_errors import TOO_MANY_REQUESTS, V3Error
 from pyetcd.v3.services.coroutines import METHOD_BYTES
 from pyetcd.v3.services.keep_alive import RENEWAL_BYTES
 from pyetcd.v3.services.waiting import STEPS_BYTES

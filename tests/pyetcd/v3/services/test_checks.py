@@ -2,10 +2,10 @@
 
 import pytest
 
-from pyetcd.scheduler import Scheduler
+from pyetcd.base.scheduler import Scheduler
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, WatchCreateRequest, WatchRequest
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.server.serving import NOT_READY
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, WatchCreateRequest, WatchRequest
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services.checks import checked_stream
 from tests.pyetcd.v3.fake_services import Timers

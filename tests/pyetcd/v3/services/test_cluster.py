@@ -4,16 +4,22 @@ from typing import Any
 
 import pytest
 
-from pyetcd.server import server
-from pyetcd.server.cluster.membership import (
-    LearnerNotReady,
-    NotEnoughStartedMembers,
-    NotLearner,
-    TooManyLearners,
-    TooManyRemoved,
-    UnhealthyCluster,
+from pyetcd.protocol.messages.browse import SearchRequest
+from pyetcd.protocol.messages.cluster import (
+    MemberAddRequest,
+    MemberListRequest,
+    MemberPromoteRequest,
+    MemberRemoveRequest,
+    MemberUpdateRequest,
 )
-from pyetcd.v3.errors import (
+from pyetcd.protocol.messages.maintenance import (
+    DowngradeAction,
+    DowngradeRequest,
+    MoveLeaderRequest,
+    StatusRequest,
+)
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.v3_errors import (
     BAD_TRANSFEREE,
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,
@@ -24,21 +30,15 @@ from pyetcd.v3.errors import (
     UNKNOWN,
     V3Error,
 )
-from pyetcd.v3.messages.browse import SearchRequest
-from pyetcd.v3.messages.cluster import (
-    MemberAddRequest,
-    MemberListRequest,
-    MemberPromoteRequest,
-    MemberRemoveRequest,
-    MemberUpdateRequest,
+from pyetcd.server import server
+from pyetcd.server.cluster.membership import (
+    LearnerNotReady,
+    NotEnoughStartedMembers,
+    NotLearner,
+    TooManyLearners,
+    TooManyRemoved,
+    UnhealthyCluster,
 )
-from pyetcd.v3.messages.maintenance import (
-    DowngradeAction,
-    DowngradeRequest,
-    MoveLeaderRequest,
-    StatusRequest,
-)
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from scripts.sim import Load
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client

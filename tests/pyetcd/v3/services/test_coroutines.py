@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from pyetcd.v3.errors import CANCELED, COMPACTED, PERMISSION_REFUSED, V3Error
+from pyetcd.protocol.messages.history import ChangesRequest, RevertRequest
+from pyetcd.protocol.messages.rpc import PutRequest, PutResponse
+from pyetcd.protocol.v3_errors import CANCELED, COMPACTED, PERMISSION_REFUSED, V3Error
 from pyetcd.v3.machine.commands import RevokePermission
-from pyetcd.v3.messages.history import ChangesRequest, RevertRequest
-from pyetcd.v3.messages.rpc import PutRequest, PutResponse
 from pyetcd.v3.services import history
 from pyetcd.v3.services.coroutines import ClientLeft, as_callback, until, until_or_cancel
 from tests.pyetcd.server.applied import change_auth

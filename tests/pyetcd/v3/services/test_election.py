@@ -2,19 +2,19 @@ from itertools import count
 
 import pytest
 
-from pyetcd.scheduler import SLICE_SECONDS
-from pyetcd.server.server import MemberServer
-from pyetcd.v3.errors import LEASE_NOT_FOUND, NO_LEADER, UNKNOWN
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.election import (
+from pyetcd.base.scheduler import SLICE_SECONDS
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.election import (
     CampaignRequest,
     LeaderKey,
     LeaderRequest,
     ProclaimRequest,
     ResignRequest,
 )
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
+from pyetcd.protocol.v3_errors import LEASE_NOT_FOUND, NO_LEADER, UNKNOWN
+from pyetcd.server.server import MemberServer
 from pyetcd.v3.services.election import NO_ELECTED_LEADER, NOT_LEADER
 from pyetcd.v3.services.leader_check import MAX_MISSES
 from pyetcd.v3.store.keys import PAGE_KEYS

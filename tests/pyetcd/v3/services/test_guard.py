@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from pyetcd.scheduler import SLICE_SECONDS, Scheduler
+from pyetcd.base.scheduler import SLICE_SECONDS, Scheduler
+from pyetcd.protocol.messages.rpc import WatchResponse
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages.rpc import WatchResponse
 from pyetcd.v3.services.guard import STREAMS_PER_STEP, Guard
 from pyetcd.v3.services.tokens import Identity
 from tests.pyetcd.v3.services.clients import RecordedCall

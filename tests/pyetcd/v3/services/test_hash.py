@@ -2,9 +2,9 @@
 
 import pytest
 
-from pyetcd.v3.errors import COMPACTED, FUTURE_REVISION
-from pyetcd.v3.messages.maintenance import HashKVRequest, HashRequest
-from pyetcd.v3.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
+from pyetcd.protocol.messages.maintenance import HashKVRequest, HashRequest
+from pyetcd.protocol.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
+from pyetcd.protocol.v3_errors import COMPACTED, FUTURE_REVISION
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 

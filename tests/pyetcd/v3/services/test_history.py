@@ -7,25 +7,17 @@ from typing import Any
 import pytest
 
 from pyetcd.config import JwtConfig
-from pyetcd.v3.errors import (
-    CLOCKS_DISAGREE,
-    COMPACTED,
-    NO_SPACE,
-    OLD_AUTH_REVISION,
-    PERMISSION_REFUSED,
-    V3Error,
-)
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.auth_service import AuthUserChangePasswordRequest
-from pyetcd.v3.messages.history import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.auth_service import AuthUserChangePasswordRequest
+from pyetcd.protocol.messages.history import (
     ChangesRequest,
     CompareRequest,
     MomentRequest,
     Outcome,
     RevertRequest,
 )
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
     PutRequest,
@@ -33,6 +25,14 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     WatchCreateRequest,
     WatchRequest,
+)
+from pyetcd.protocol.v3_errors import (
+    CLOCKS_DISAGREE,
+    COMPACTED,
+    NO_SPACE,
+    OLD_AUTH_REVISION,
+    PERMISSION_REFUSED,
+    V3Error,
 )
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.services import history

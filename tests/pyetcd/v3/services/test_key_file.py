@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyetcd.v3.messages.key_file import ParseFileRequest
+from pyetcd.protocol.messages.key_file import ParseFileRequest
 from pyetcd.v3.services import key_file
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client

@@ -2,25 +2,13 @@ from typing import Any
 
 import pytest
 
-from pyetcd.scheduler import finish
-from pyetcd.server.requests import proposals
-from pyetcd.v3.errors import (
-    INVALID_ARGUMENT,
-    NO_LEADER,
-    NOT_SENT,
-    PROPOSAL_TIMED_OUT,
-    REQUEST_TOO_LARGE,
-    TIMED_OUT,
-    TOO_LARGE_RANGES,
-    UNAVAILABLE,
-    V3Error,
-)
-from pyetcd.v3.messages import Parts
-from pyetcd.v3.messages.cluster import MemberListRequest
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.maintenance import StatusRequest
-from pyetcd.v3.messages.parts import binary_pieces, json_pieces, measure
-from pyetcd.v3.messages.rpc import (
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages import Parts
+from pyetcd.protocol.messages.cluster import MemberListRequest
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.maintenance import StatusRequest
+from pyetcd.protocol.messages.parts import binary_pieces, json_pieces, measure
+from pyetcd.protocol.messages.rpc import (
     Compare,
     CompareTarget,
     DeleteRangeRequest,
@@ -34,6 +22,18 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     TxnResponse,
 )
+from pyetcd.protocol.v3_errors import (
+    INVALID_ARGUMENT,
+    NO_LEADER,
+    NOT_SENT,
+    PROPOSAL_TIMED_OUT,
+    REQUEST_TOO_LARGE,
+    TIMED_OUT,
+    TOO_LARGE_RANGES,
+    UNAVAILABLE,
+    V3Error,
+)
+from pyetcd.server.requests import proposals
 from pyetcd.v3.services.pagination import divided
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from tests.pyetcd.server.cluster import SimulatedCluster

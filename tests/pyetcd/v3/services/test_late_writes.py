@@ -2,18 +2,18 @@
 
 import pytest
 
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.auth_service import AuthRoleAddRequest, AuthUserAddRequest
-from pyetcd.v3.messages.cluster import (
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.auth_service import AuthRoleAddRequest, AuthUserAddRequest
+from pyetcd.protocol.messages.cluster import (
     MemberAddRequest,
     MemberRemoveRequest,
     MemberUpdateRequest,
 )
-from pyetcd.v3.messages.election import CampaignRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.lock import LockRequest
-from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.election import CampaignRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.lock import LockRequest
+from pyetcd.protocol.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
+from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
     PutRequest,

@@ -1,8 +1,8 @@
 import pytest
 
-from pyetcd.v3.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, NO_LEADER, NOT_SENT
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
-from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest
+from pyetcd.protocol.v3_errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, NO_LEADER, NOT_SENT
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 

@@ -2,10 +2,14 @@ from random import Random
 
 import pytest
 
-from pyetcd.v3.errors import KEY_NOT_PROVIDED, UNKNOWN
-from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
-from pyetcd.v3.messages.rpc import PutRequest
+from pyetcd.protocol.messages.lease import (
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+    LeaseTimeToLiveRequest,
+)
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages.rpc import PutRequest
+from pyetcd.protocol.v3_errors import KEY_NOT_PROVIDED, UNKNOWN
 from pyetcd.v3.services.lock import SESSION_EXPIRED
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall

@@ -2,10 +2,10 @@
 
 import pytest
 
-from pyetcd.v3.messages import Parts
-from pyetcd.v3.messages.candidates import CandidatesRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, PutRequest
+from pyetcd.protocol.messages import Parts
+from pyetcd.protocol.messages.candidates import CandidatesRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, PutRequest
 from pyetcd.v3.services import lock_listing
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client

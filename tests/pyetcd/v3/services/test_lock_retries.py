@@ -2,10 +2,10 @@
 
 import pytest
 
-from pyetcd.v3.messages.election import CampaignRequest
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
-from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.messages.election import CampaignRequest
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
 from pyetcd.v3.services.election import NOT_LEADER
 from pyetcd.v3.services.lock import SESSION_EXPIRED
 from tests.pyetcd.v3.services.clients import Client

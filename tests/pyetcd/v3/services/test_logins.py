@@ -5,13 +5,11 @@ from typing import Any
 import pytest
 
 from pyetcd.config import JwtConfig
-from pyetcd.v3.errors import INVALID_TOKEN, PERMISSION_REFUSED, UNAVAILABLE, V3Error
-from pyetcd.v3.machine.users import V3Auth
-from pyetcd.v3.messages import auth_service as api
-from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
-from pyetcd.v3.messages.election import LeaderRequest
-from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import auth_service as api
+from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
+from pyetcd.protocol.messages.election import LeaderRequest
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
+from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     PutRequest,
     WatchCancelRequest,
@@ -19,6 +17,8 @@ from pyetcd.v3.messages.rpc import (
     WatchProgressRequest,
     WatchRequest,
 )
+from pyetcd.protocol.v3_errors import INVALID_TOKEN, PERMISSION_REFUSED, UNAVAILABLE, V3Error
+from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.services.guard import Guard, Login
 from pyetcd.v3.services.tokens import SimpleTokens
 from tests.pyetcd.server.applied import captured

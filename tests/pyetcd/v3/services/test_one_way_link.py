@@ -2,8 +2,8 @@
 
 import pytest
 
-from pyetcd.v3.errors import NO_LEADER, NOT_SENT
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.v3_errors import NO_LEADER, NOT_SENT
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 

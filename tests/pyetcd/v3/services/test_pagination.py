@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.scheduler import finish
-from pyetcd.v3.messages import Parts
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.parts import PIECE_BYTES, binary_pieces, json_pieces, measure
-from pyetcd.v3.messages.rpc import (
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages import Parts
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.parts import PIECE_BYTES, binary_pieces, json_pieces, measure
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeResponse,
     PutResponse,
     RangeResponse,

@@ -6,20 +6,15 @@ from dataclasses import replace
 
 import pytest
 
+from pyetcd.base.scheduler import finish
 from pyetcd.config import parse
-from pyetcd.scheduler import finish
-from pyetcd.server.requests.proposals import ReadDone
-from pyetcd.v3 import api
-from pyetcd.v3.compaction import AutoCompaction
-from pyetcd.v3.errors import RESTORING
-from pyetcd.v3.machine.past import Comparison
-from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest
-from pyetcd.v3.messages.election import LeaderRequest
-from pyetcd.v3.messages.history import ChangesRequest, CompareRequest
-from pyetcd.v3.messages.lease import LeaseGrantRequest
-from pyetcd.v3.messages.lock import LockRequest
-from pyetcd.v3.messages.maintenance import HashKVRequest, HashRequest
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.browse import ChildrenRequest, SearchRequest
+from pyetcd.protocol.messages.election import LeaderRequest
+from pyetcd.protocol.messages.history import ChangesRequest, CompareRequest
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.lock import LockRequest
+from pyetcd.protocol.messages.maintenance import HashKVRequest, HashRequest
+from pyetcd.protocol.messages.rpc import (
     Compare,
     DeleteRangeRequest,
     PutRequest,
@@ -31,6 +26,11 @@ from pyetcd.v3.messages.rpc import (
     WatchProgressRequest,
     WatchRequest,
 )
+from pyetcd.protocol.v3_errors import RESTORING
+from pyetcd.server.requests.proposals import ReadDone
+from pyetcd.v3 import api
+from pyetcd.v3.compaction import AutoCompaction
+from pyetcd.v3.machine.past import Comparison
 from pyetcd.v3.services.slow_readers import abort_under_pressure
 from pyetcd.v3.store.version import Version
 from raft import CorruptRecord, SnapshotMeta

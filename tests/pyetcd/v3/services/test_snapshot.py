@@ -5,13 +5,13 @@ from hashlib import sha256
 
 import pytest
 
-from pyetcd.bbolt import Database
+from pyetcd.base.bbolt import Database
+from pyetcd.base.scheduler import finish
 from pyetcd.http.budget import WINDOW_BYTES, ConnectionBudget
-from pyetcd.scheduler import finish
-from pyetcd.v3.errors import TOO_MANY_REQUESTS
+from pyetcd.protocol.messages.maintenance import SnapshotRequest, SnapshotResponse
+from pyetcd.protocol.messages.rpc import CompactionRequest, PutRequest, RangeRequest
+from pyetcd.protocol.v3_errors import TOO_MANY_REQUESTS
 from pyetcd.v3.machine.database import read_store
-from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
-from pyetcd.v3.messages.rpc import CompactionRequest, PutRequest, RangeRequest
 from pyetcd.v3.services import snapshot
 from pyetcd.v3.store import Store
 from tests.pyetcd.server.cluster import SimulatedCluster

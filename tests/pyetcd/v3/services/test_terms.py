@@ -4,10 +4,10 @@ from collections.abc import Callable
 
 import pytest
 
-from pyetcd.v3.messages.election import CampaignRequest, ResignRequest
-from pyetcd.v3.messages.maintenance import HashKVRequest
-from pyetcd.v3.messages.parts import messages_in
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.messages.election import CampaignRequest, ResignRequest
+from pyetcd.protocol.messages.maintenance import HashKVRequest
+from pyetcd.protocol.messages.parts import messages_in
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
 from pyetcd.v3.services.maintenance import MaintenanceService
 from pyetcd.v3.services.waiting import until
 from tests.pyetcd.server.cluster import SimulatedCluster

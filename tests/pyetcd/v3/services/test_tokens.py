@@ -18,10 +18,10 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 
-from pyetcd.certificates.contexts import TlsError
+from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.config import JwtConfig
+from pyetcd.protocol.v3_errors import INVALID_TOKEN, ONLY_PUBLIC_KEY, V3Error
 from pyetcd.server.server import MemberServer
-from pyetcd.v3.errors import INVALID_TOKEN, ONLY_PUBLIC_KEY, V3Error
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.services.tokens import JsonWebTokens
 

@@ -4,14 +4,12 @@ from typing import Any
 
 import pytest
 
+from pyetcd.base.scheduler import finish
 from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES, ConnectionBudget
-from pyetcd.scheduler import finish
-from pyetcd.server.server import MemberServer
-from pyetcd.v3.errors import NO_LEADER, UNAVAILABLE
-from pyetcd.v3.messages.election import LeaderRequest
-from pyetcd.v3.messages.lock import LockRequest
-from pyetcd.v3.messages.parts import release_pins
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.election import LeaderRequest
+from pyetcd.protocol.messages.lock import LockRequest
+from pyetcd.protocol.messages.parts import release_pins
+from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
     PutRequest,
@@ -21,6 +19,8 @@ from pyetcd.v3.messages.rpc import (
     WatchProgressRequest,
     WatchRequest,
 )
+from pyetcd.protocol.v3_errors import NO_LEADER, UNAVAILABLE
+from pyetcd.server.server import MemberServer
 from pyetcd.v3.services.leader_check import MAX_MISSES
 from pyetcd.v3.services.watch import DUPLICATE_ID, STOPPED_PER_STEP, STREAM_BYTES, WATCH_BYTES
 from pyetcd.v3.services.watch_delivery import HISTORY_LIMIT, WATCHES_PER_STEP, OneWatch

@@ -1,6 +1,6 @@
 """A progress response promises that all watches of the stream have received all events."""
 
-from pyetcd.v3.messages.rpc import WatchProgressRequest, WatchRequest
+from pyetcd.protocol.messages.rpc import WatchProgressRequest, WatchRequest
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 from tests.pyetcd.v3.services.watches import create, put, revisions

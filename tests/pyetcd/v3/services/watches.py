@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from pyetcd.v3.messages.rpc import PutRequest, WatchCreateRequest, WatchRequest
+from pyetcd.protocol.messages.rpc import PutRequest, WatchCreateRequest, WatchRequest
 from pyetcd.v3.transport.call import Receiver
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall

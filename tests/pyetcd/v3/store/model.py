@@ -5,22 +5,22 @@ It copies all keys for each revision.
 
 from typing import NamedTuple
 
-from pyetcd.v3.errors import (
-    COMPACTED,
-    FUTURE_REVISION,
-    KEY_NOT_FOUND,
-    LEASE_EXISTS,
-    LEASE_NOT_FOUND,
-    V3Error,
-)
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeResponse,
     PutResponse,
     RangeResponse,
     ResponseHeader,
     ResponseOp,
     TxnResponse,
+)
+from pyetcd.protocol.v3_errors import (
+    COMPACTED,
+    FUTURE_REVISION,
+    KEY_NOT_FOUND,
+    LEASE_EXISTS,
+    LEASE_NOT_FOUND,
+    V3Error,
 )
 
 OPERATORS = [

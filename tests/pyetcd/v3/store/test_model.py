@@ -4,11 +4,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.scheduler import finish
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.machine.requests import check_put, check_txn
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import (
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import (
     Compare,
     DeleteRangeRequest,
     PutRequest,
@@ -17,6 +15,8 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
 )
+from pyetcd.protocol.v3_errors import V3Error
+from pyetcd.v3.machine.requests import check_put, check_txn
 from pyetcd.v3.store import RangeWatcher, Store
 from tests.pyetcd.v3.store.model import Event, Model
 

@@ -6,9 +6,8 @@ from random import Random
 
 import pytest
 
-from pyetcd.scheduler import finish
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages.rpc import (
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
     RangeRequest,
@@ -16,6 +15,7 @@ from pyetcd.v3.messages.rpc import (
     SortTarget,
     TxnRequest,
 )
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.store import Store, keys, large_range, reading
 from pyetcd.v3.store.version import OVERHEAD_BYTES
 from tests.support.cpu_time import assert_below, least_seconds

@@ -5,12 +5,12 @@ from random import Random
 
 import pytest
 
-from pyetcd.scheduler import finish
-from pyetcd.v3.errors import V3Error
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.machine.commands import SetClock
 from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.machine.state import V3State, _unpack_next
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.store import RangeWatcher, Store, deletions, history, resumption
 
 constants = pytest.mark.sources_only("changes constants")

@@ -5,8 +5,8 @@ from time import thread_time
 import msgpack
 import pytest
 
-from pyetcd.scheduler import finish
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
+from pyetcd.base.scheduler import finish
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.v3.store import CorruptSnapshot, Store
 from tests.support.cpu_time import assert_below
 

@@ -5,8 +5,7 @@ from typing import Any
 
 import pytest
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages.rpc import (
     Compare,
     CompareResult,
     CompareTarget,
@@ -18,6 +17,7 @@ from pyetcd.v3.messages.rpc import (
     SortTarget,
     TxnRequest,
 )
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import PAGE_VERSIONS
 from tests.support.cpu_time import assert_below, least_seconds

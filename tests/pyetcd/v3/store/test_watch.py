@@ -5,8 +5,8 @@ from functools import partial
 
 import pytest
 
-from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.store import KeyChange, RangeWatcher, Store
 from pyetcd.v3.store.watchers import AT_ONCE_BYTES, LISTED_BYTES
 

@@ -4,8 +4,8 @@ from typing import Any
 
 import grpc
 
-from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.services import SERVICES
+from pyetcd.protocol.messages import Message
+from pyetcd.protocol.messages.services import SERVICES
 
 METHODS = {method.name: (path.decode(), method) for path, method in SERVICES.items()}
 

@@ -7,13 +7,11 @@ from weakref import ref
 
 import pytest
 
+from pyetcd.base.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.http import Router
-from pyetcd.scheduler import SLICE_SECONDS, Scheduler
-from pyetcd.server.memory.readers import Pin
-from pyetcd.v3.errors import CANCELED, INVALID_ARGUMENT, LEASE_NOT_FOUND, OK, UNAVAILABLE, V3Error
-from pyetcd.v3.messages import Encoded, Message, Parts
-from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.messages import Encoded, Message, Parts
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.rpc import (
     LeaseKeepAliveResponse,
     PutRequest,
     PutResponse,
@@ -23,6 +21,15 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.protocol.v3_errors import (
+    CANCELED,
+    INVALID_ARGUMENT,
+    LEASE_NOT_FOUND,
+    OK,
+    UNAVAILABLE,
+    V3Error,
+)
+from pyetcd.server.memory.readers import Pin
 from pyetcd.v3.transport.call import Call
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.gateway import Gateway

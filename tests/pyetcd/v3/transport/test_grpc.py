@@ -17,18 +17,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.certificates.files import TlsFiles
-from pyetcd.certificates.tls import Certificates
-from pyetcd.framing import frames as f
+from pyetcd.base.certificates.files import TlsFiles
+from pyetcd.base.certificates.tls import Certificates
+from pyetcd.base.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.http.budget import CONNECTION_BYTES
 from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES, UNREAD_SECONDS
-from pyetcd.scheduler import SLICE_SECONDS, Scheduler
-from pyetcd.testing.certificates import Authority
-from pyetcd.v3.errors import CANCELED, OK, OUT_OF_RANGE, V3Error
-from pyetcd.v3.messages import Message, Parts
-from pyetcd.v3.messages.health import HealthCheckRequest
-from pyetcd.v3.messages.kv import Event, KeyValue
-from pyetcd.v3.messages.rpc import (
+from pyetcd.protocol.framing import frames as f
+from pyetcd.protocol.messages import Message, Parts
+from pyetcd.protocol.messages.health import HealthCheckRequest
+from pyetcd.protocol.messages.kv import Event, KeyValue
+from pyetcd.protocol.messages.rpc import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
     PutRequest,
@@ -41,6 +39,8 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.protocol.v3_errors import CANCELED, OK, OUT_OF_RANGE, V3Error
+from pyetcd.testing.certificates import Authority
 from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.grpc import GrpcServer
 from tests.pyetcd.v3.fake_services import FakeServices, Timers, Watch

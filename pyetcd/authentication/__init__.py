@@ -1,1 +1,0 @@
-"""Authentication code shared by both APIs: password hashing and open-access warnings."""

@@ -1,0 +1,11 @@
+"""Backs up and repairs data directories. Used by `pyetcdctl snapshot`, `backup` and `doctor`.
+
+`backup.py` saves, copies and restores a cluster's state, and `status.py` summarizes a saved state.
+`comparison.py` checks each new data directory against its source, and `forecast.py` says at which
+revision it will start.
+`doctor.py` examines a data directory and repairs its log. These modules access a member's files
+through `raft`'s inspection functions, and print nothing; `live.py` copes with a running member.
+`etcd/` reads etcd's files. `archive/` implements scheduled and continuous backups, which
+`newest.py` restores when a member has no data. `branch_choice.py` decides which backups are
+current, for such members and for all restores.
+"""

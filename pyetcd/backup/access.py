@@ -1,0 +1,32 @@
+"""What a restore changes about who may use the new cluster."""
+
+from pyetcd.protocol.open_access import V2_IS_OPEN
+from pyetcd.v2.shared_root import open_only_to_root
+from pyetcd.v2.state import V2State
+from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.machine.users import ROOT
+
+
+def with_access_salt(salt: str, v3: V3State) -> str:
+    """Return the salt for the new cluster's IDs, given that of the data.
+
+    Releases up to 1.4 restore users unchanged. Members that they have restored must get different
+    IDs, or they would form a cluster with ours and then disagree about permissions.
+    """
+    return f"{salt}+access" if v3.auth.users else salt
+
+
+def secure_restored(v2: V2State, v3: V3State, skipped_revisions: int) -> list[str]:
+    """Invalidate all tokens, and close an unused v2 API. Return remarks for the operator."""
+    if v3.auth.users:
+        v3.auth.invalidate_tokens(skipped_revisions)
+    if not v3.auth.enabled:
+        return []
+    remarks = ["the old cluster's tokens are invalid, so clients must log in again"]
+    if v2.auth.enabled:
+        return remarks
+    if v2.auth.users or v2.auth.roles or any(node.path != "/" for node in v2.store.nodes()):
+        return [*remarks, f"unless the members run with --enable-v2=false, {V2_IS_OPEN}"]
+    # etcd has no v2 API by default, whereas we would serve it to everyone.
+    v2.auth.install(open_only_to_root(v3.auth.password_hash(ROOT)))
+    return [*remarks, "the v2 API has no data, so it now admits only root, with the same password"]

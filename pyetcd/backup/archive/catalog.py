@@ -1,0 +1,192 @@
+"""Lists the full backups in a backup location.
+
+A *history* is one unbroken sequence of log entries. It is identified by a cluster ID together with
+a generation number, because the ID alone stays the same after `--force-new-cluster` or a second
+bootstrap. A cluster never deletes backups that belong to another history.
+"""
+
+import re
+import time
+from calendar import timegm
+from collections.abc import Iterable, Sequence
+from functools import cache, partial
+from typing import Final, NamedTuple, TypeAlias
+
+from pyetcd.backup.archive.changes import CHANGES, ChangeFile, list_changes
+from pyetcd.backup.archive.full_backup import Summary, read_summary
+from pyetcd.backup.archive.location import Location
+
+_TIME: Final = "%Y%m%dT%H%M%SZ"
+_SUFFIX: Final = ".db"
+_STEM: Final = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-f]{1,16})-[\w.-]+", re.ASCII)
+_NOT_IN_NAME: Final = re.compile(r"[^\w.-]", re.ASCII)
+# Member names are truncated to this many characters so that file names do not get too long.
+_MEMBER_CHARACTERS: Final = 100
+
+
+class Name(NamedTuple):
+    """The name shared by a full backup and the folder that holds its change files."""
+
+    # The backup's Unix timestamp. The backup contains no writes made after this time.
+    time: int
+    cluster_id: int
+    stem: str
+
+    @staticmethod
+    def create(moment: int, cluster_id: int, member: str) -> "Name":
+        stamp = time.strftime(_TIME, time.gmtime(moment))
+        member = _NOT_IN_NAME.sub("_", member)[:_MEMBER_CHARACTERS]
+        return Name(moment, cluster_id, f"{stamp}-{cluster_id:x}-{member}")
+
+    @staticmethod
+    def of_file(file: str) -> "Name | None":
+        """Parse the file name of a full backup. Return None for any other file."""
+        return next(
+            (name for name in _parse([file.removesuffix(_SUFFIX)]) if name.file == file), None
+        )
+
+    @property
+    def file(self) -> str:
+        """The path to the full backup, relative to the location."""
+        return self.stem + _SUFFIX
+
+    @property
+    def folder(self) -> str:
+        """The folder that holds this backup's change files, relative to the location."""
+        return f"{CHANGES}/{self.stem}"
+
+
+class Backup(NamedTuple):
+    """A full backup whose summary is readable."""
+
+    name: Name
+    size: int
+    summary: Summary
+
+    @property
+    def history_id(self) -> tuple[int, int]:
+        """The cluster ID and the generation."""
+        return self.name.cluster_id, self.summary.generation
+
+    @property
+    def last_complete_second(self) -> int:
+        """The last Unix second that had ended when the backup began. Its name is rounded up."""
+        return self.name.time - 2
+
+
+# The backups of one history, in log order
+History: TypeAlias = list[Backup]
+
+
+class Listing(NamedTuple):
+    """The full backups in a location."""
+
+    # The readable backups, grouped by history and ordered by cluster ID and generation
+    histories: list[History]
+    # Maps each unreadable backup to the reason why it cannot be read.
+    unreadable: dict[Name, str]
+
+    @property
+    def names(self) -> set[Name]:
+        """The names of all full backups, readable or not."""
+        return {backup.name for history in self.histories for backup in history} | set(
+            self.unreadable
+        )
+
+
+class Catalog:
+    """Lists full backups. It reads each summary once, because files never change."""
+
+    def __init__(self, location: Location) -> None:
+        self.location = location
+        # Cached summaries by (name, size). For an unreadable file, the value is the error message.
+        self._summaries: dict[tuple[Name, int], Summary | str] = {}
+
+    def read(self, cluster_id: int | None = None) -> Listing:
+        """List the backups of the given cluster, or of all clusters. Blocks; may raise OSError."""
+        files = [
+            item for item in list_files(self.location).items() if cluster_id in (None, item[0][1])
+        ]
+        known = self._summaries = {file: self._summaries.get(file, "") for file in files}
+        histories: dict[tuple[int, int], list[Backup]] = {}
+        unreadable: dict[Name, str] = {}
+        for name, size in files:
+            try:
+                summary = known[name, size] = known[name, size] or self._summarize(name, size)
+            except FileNotFoundError:
+                continue  # Another member has just deleted the file.
+            except PermissionError as error:
+                summary = error.strerror or "permission denied"
+            if isinstance(summary, str):
+                unreadable[name] = summary
+            else:
+                history = histories.setdefault((name.cluster_id, summary.generation), [])
+                history.append(Backup(name, size, summary))
+        ordered = [sorted(histories[key], key=_log_order) for key in sorted(histories)]
+        return Listing(ordered, unreadable)
+
+    def _summarize(self, name: Name, size: int) -> Summary | str:
+        try:
+            return read_summary(cache(partial(self.location.read, name.file)), size)
+        except ValueError as error:
+            return str(error) or "it is damaged"
+
+
+def list_files(location: Location) -> dict[Name, int]:
+    """Return a mapping from each full backup's name to its size, oldest first. Raises OSError."""
+    sizes = {
+        name.removesuffix(_SUFFIX): size
+        for name, size in location.files().items()
+        if name.endswith(_SUFFIX)
+    }
+    return {name: sizes[name.stem] for name in _parse(sizes)}
+
+
+def list_folders(location: Location) -> list[Name]:
+    """Return the names of the folders that hold change files, oldest first. Raises OSError."""
+    return _parse(location.folders(CHANGES))
+
+
+def newest_chain(location: Location, history: Sequence[Backup]) -> list[ChangeFile]:
+    """Return the sorted files that continue a history's newest continuous backup. Raises OSError.
+
+    Members ship to the newest backup that they can see, and all of them may be uploading one at the
+    same time. With n members, the files can therefore be up to n folders back.
+    """
+    continuous = [backup for backup in history if backup.summary.has_changes]
+    if not continuous:
+        return []
+    newest = continuous[-1].summary
+    # The number of peer URLs is an upper bound on the number of members.
+    recent = continuous[-1 - len(newest.peer_urls) :]
+    files = (file for backup in recent for file in list_changes(location, backup.name.folder))
+    return sorted(file for file in files if file.last.index > newest.position.index)
+
+
+def newest_folder(location: Location, history: Sequence[Backup]) -> list[ChangeFile]:
+    """Return the part of `newest_chain` that is in its backup's own folder. Raises OSError."""
+    continuous = [backup for backup in history if backup.summary.has_changes]
+    return list_changes(location, continuous[-1].name.folder) if continuous else []
+
+
+def last_index(files: Iterable[ChangeFile], index: int) -> int:
+    """Return the highest index that the sorted `files` reach from `index` without a gap."""
+    for file in files:
+        if file.first_index <= index + 1:
+            index = max(index, file.last.index)
+    return index
+
+
+def _parse(stems: Iterable[str]) -> list[Name]:
+    names = []
+    for stem in stems:
+        if (found := _STEM.fullmatch(stem)) is not None:
+            try:
+                names.append(Name(timegm(time.strptime(found[1], _TIME)), int(found[2], 16), stem))
+            except ValueError:
+                continue  # an invalid date, such as month 13
+    return sorted(names)
+
+
+def _log_order(backup: Backup) -> tuple[int, Name]:
+    return backup.summary.position.index, backup.name

@@ -1,0 +1,15 @@
+"""Chooses among the branches in one or more backup locations.
+
+The rule itself is in `pyetcd/backup/branch_choice.py`, because members without data need it.
+
+    survey.py     describes the locations for that rule
+    best_copy.py  restores the current branch from the location that holds it best
+    ambiguity.py  warns if a restore would not choose this cluster's backups
+    replaced.py   deletes replaced branches
+    descent.py    finds a cluster's ancestors, and the writes that only they hold
+
+Each cluster records its predecessor in the replicated state, because revisions, addresses and
+clocks cannot tell which branch is current. Once two branches have run at the same time, only an
+operator decides between them: picking the last one to write would let a forgotten test copy replace
+production.
+"""

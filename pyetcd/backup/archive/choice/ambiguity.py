@@ -1,0 +1,56 @@
+"""Warns in advance if a restore would not choose this cluster's backups."""
+
+import logging
+
+from pyetcd.backup.archive.branches import Branches
+from pyetcd.backup.archive.catalog import Catalog, History
+from pyetcd.backup.archive.choice.survey import current_histories
+from pyetcd.backup.archive.full_backup import End
+from pyetcd.backup.archive.replay import has_no_keys
+
+log = logging.getLogger("pyetcd.maintenance.archive.ambiguity")
+
+
+class AmbiguityCheck:
+    """Predicts which history a restore would choose."""
+
+    def __init__(self, catalog: Catalog) -> None:
+        self._catalog = catalog
+        # Whether each history is empty, keyed by `End`. Cached because checking requires a replay.
+        self._is_empty: dict[End, bool] = {}
+        self.is_ambiguous = False
+        # The IDs of histories that appear to have replaced this member's history while it was idle
+        self._successors: list[tuple[int, int]] = []
+        # Set when a new full backup is needed to show that our history is live; reset by the caller
+        self.needs_full_backup = False
+
+    def run(self, history_id: tuple[int, int]) -> None:
+        """Update `is_ambiguous` for this member's history. Blocks, and may raise OSError."""
+        branches = Branches(self._catalog.location, self._catalog.read())
+        known, self._is_empty = self._is_empty, {}
+
+        def is_empty(history: History) -> bool:
+            if history[0].history_id == history_id:
+                return False  # Never treat our own history as empty, since a write may come soon.
+            end = branches.end_of(history)
+            if end not in known:
+                known[end] = has_no_keys(branches, history)
+            return self._is_empty.setdefault(end, known[end])
+
+        current = current_histories(branches, is_empty)
+        others = [
+            history[-1].name.file for history in current if history[0].history_id != history_id
+        ]
+        if others and not self.is_ambiguous:
+            log.warning(
+                "a restore from %s would not choose this cluster, because it also holds the backups"
+                " of another one: %s; pyetcdctl snapshot status lists them, and snapshot prune"
+                " --branch FILE deletes those that you do not need",
+                branches.location,
+                " ".join(others),
+            )
+        self.is_ambiguous = bool(others)
+        ids = [history[0].history_id for history in current]
+        successors = [] if history_id in ids else ids
+        if successors != self._successors:
+            self._successors, self.needs_full_backup = successors, bool(successors)

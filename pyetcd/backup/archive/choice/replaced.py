@@ -1,0 +1,256 @@
+"""Deletes replaced branches from a backup location, without changing what a restore chooses.
+
+A restore may infer that a branch was replaced, because `--from` can overrule it. A deletion is
+final, so it needs either a record of the current cluster's descent or an explicit choice.
+"""
+
+from collections.abc import Container
+from functools import cache
+from typing import Final, NamedTuple
+
+from pyetcd.backup.archive.branches import Branches, began_at
+from pyetcd.backup.archive.catalog import Backup, History, Name, list_files, list_folders
+from pyetcd.backup.archive.changes import list_changes
+from pyetcd.backup.archive.choice.best_copy import describe_choice, read_best
+from pyetcd.backup.archive.choice.descent import Contents, find_forks, read_contents
+from pyetcd.backup.archive.choice.survey import Survey, current_histories
+from pyetcd.backup.archive.location import Location
+from pyetcd.backup.archive.replay import Goal, has_no_keys, read_history
+from pyetcd.backup.errors import BackupError
+
+# An idle cluster needs up to this long to notice a copy of itself, and to show that it still runs.
+_NOTICE_SECONDS: Final = 300
+# The reason to keep a branch whose records show that a remaining one was replaced
+RULES_OUT_ANOTHER: Final = "a restore needs it to rule out another branch"
+
+
+class Deletion(NamedTuple):
+    """The files of one branch."""
+
+    history: History
+    # The size of each file except the newest full backup, in the order of deletion
+    files: dict[str, int]
+    folders: list[str]
+
+    @property
+    def size(self) -> int:
+        return sum(self.files.values()) + self.history[-1].size
+
+    def run(self, location: Location) -> None:
+        """Delete the branch. Raises OSError.
+
+        The newest full backup goes last, so that what an interruption leaves is still a replaced
+        branch without gaps.
+        """
+        for file in self.files:
+            location.delete(file)
+        for folder in self.folders:
+            location.delete_folder(folder)
+        location.delete(self.history[-1].name.file)
+
+
+class Plan(NamedTuple):
+    current: History
+    # These must run in order.
+    deletions: list[Deletion]
+    # The branches that are not deleted, or not yet, each with the reason
+    kept: list[tuple[History, str]]
+    # What each of all these branches holds, by history ID, or None if it is damaged
+    contents: dict[tuple[int, int], Contents | None]
+
+
+def plan_deletions(branches: Branches, named: list[str], now: float) -> Plan:
+    """Plan to delete the branches that hold the `named` backups, or else the cluster's ancestors.
+
+    Raises BackupError unless a current branch remains that is certain and can be restored, and
+    OSError if the storage fails.
+    """
+    histories = branches.listing.histories
+    named = [_surviving_file(branches, file) for file in named]
+    for file in named:
+        if not any(_holds(history, [file]) for history in histories):
+            raise BackupError(
+                f"{branches.location} has no readable full backup named {file}; pass --branch one"
+                " of the .db files that `pyetcdctl snapshot status` lists"
+            )
+    choice = _Choice(branches)
+    current = _restorable_history(branches, choice.current, named)
+    others = sorted((history for history in histories if history is not current), key=began_at)
+    for file in named:
+        if not any(_holds(history, [file]) for history in others):
+            raise BackupError(f"{file} is not a backup of a replaced branch in {branches.location}")
+    survey, forks, pending = Survey([branches], lambda *_: False), find_forks(branches, current), []
+    own = read_contents(branches, current, None)
+    plan = Plan(current, [], [], {current[0].history_id: own})
+    for history in others:
+        successors = survey.successors(history)
+        if not (_holds(history, named) if named else successors):
+            continue
+        fork = forks.get(history[0].history_id)
+        contents = plan.contents[history[0].history_id] = read_contents(branches, history, fork)
+        is_ancestor = contents.is_ancestor_of(own) if contents and own else fork is not None
+        if not (named or is_ancestor):
+            reason = (
+                "nothing shows that the current cluster descends from it; to delete it, add"
+                f" --branch {history[-1].name.file}"
+            )
+        else:
+            reason = _reason_to_wait(branches, history, successors, current, now)
+        if reason:
+            plan.kept.append((history, reason))
+        else:
+            pending.append(history)
+    while history := next(filter(choice.survives_without, pending), []):
+        plan.deletions.append(_list_files(branches, history, current))
+        pending.remove(history)
+        choice.remove(history)
+    plan.kept.extend((history, RULES_OUT_ANOTHER) for history in pending)
+    return plan
+
+
+def _restorable_history(branches: Branches, candidates: list[History], named: list[str]) -> History:
+    """Return the history that a restore chooses, once the `named` rivals have been deleted."""
+    left = [history for history in candidates if not _holds(history, named)]
+    if len(candidates) > 1 and len(left) != 1:
+        choices = [describe_choice("--branch", branches, history, False) for history in candidates]
+        problem = (
+            f"{branches.location} holds backups of several clusters, so nothing is deleted; select"
+            " all but the one to keep with --branch FILE:"
+        )
+        raise BackupError("\n  ".join([problem, *choices]))
+    try:
+        if len(left) == 1:
+            restored = read_history(branches, left[0], left[0][::-1], Goal())
+            restored.log_warnings()
+        else:
+            restored = read_best([branches], Goal())
+        if restored.problems:
+            raise BackupError("; ".join(restored.problems))
+    except BackupError as error:
+        raise BackupError(f"nothing is deleted, because a restore would fail: {error}") from None
+    return next(history for history in branches.listing.histories if restored.backup in history)
+
+
+def _surviving_file(branches: Branches, file: str) -> str:
+    """Return `file`, or the newest backup of its branch if an interrupted run has deleted it."""
+    name = Name.of_file(file)
+    if name is None or name in branches.listing.names:
+        return file
+    owners = [
+        history
+        for history in branches.listing.histories
+        if history[0].name.cluster_id == name.cluster_id
+        and began_at(history) <= name.time <= _last_time(history)
+    ]
+    return owners[0][-1].name.file if len(owners) == 1 else file
+
+
+def _holds(history: History, files: Container[str]) -> bool:
+    return any(backup.name.file in files for backup in history)
+
+
+def _reason_to_wait(
+    branches: Branches, history: History, successors: list[History], current: History, now: float
+) -> str:
+    urls = set(history[-1].summary.peer_urls)
+    if not successors and now < branches.ended_at(history) + _NOTICE_SECONDS:
+        return "it has just saved a file, so it may still be running; retry in five minutes"
+    if successors and all(
+        urls.isdisjoint(other[-1].summary.peer_urls) and now < began_at(other) + _NOTICE_SECONDS
+        for other in successors
+    ):
+        return "it may still be running beside a copy that has just started; retry in five minutes"
+    if _last_time(history) > _last_time(current):
+        # After an interruption, a restore would take its remains for lost backups.
+        cause = ", because a clock was wrong" if successors else "; retry after the next one"
+        return f"it has a backup dated after the current cluster's newest{cause}"
+    return ""
+
+
+def _last_time(history: History) -> int:
+    return max(backup.name.time for backup in history)
+
+
+class _Choice:
+    """Predicts whether a restore chooses the same history as branches are deleted."""
+
+    def __init__(self, branches: Branches) -> None:
+        self._branches = branches
+        self._left = branches.listing.histories
+        by_id = {history[0].history_id: history for history in self._left}
+        self._is_empty = cache(lambda history_id: has_no_keys(branches, by_id[history_id]))
+        self._before = self._candidates(self._left)
+        self.current = [by_id[key] for key in by_id if ("this release", key) in self._before]
+
+    def remove(self, history: History) -> None:
+        self._left = [other for other in self._left if other is not history]
+
+    def survives_without(self, history: History) -> bool:
+        """Return whether no other history becomes a candidate during or after the deletion."""
+        during = [other[-1:] if other is history else other for other in self._left]
+        after = [other for other in self._left if other is not history]
+        return all(self._candidates(histories) <= self._before for histories in (during, after))
+
+    def _candidates(self, histories: list[History]) -> set[tuple[str, tuple[int, int]]]:
+        """Return the IDs of the histories that this release and release 1.3 consider current."""
+        views = {
+            "this release": histories,
+            "1.3": [list(map(_without_first_revision, history)) for history in histories],
+        }
+        return {
+            (release, history[0].history_id)
+            for release, view in views.items()
+            for history in current_histories(
+                self._branches.limited_to(view), lambda one: self._is_empty(one[0].history_id)
+            )
+        }
+
+
+def _without_first_revision(backup: Backup) -> Backup:
+    ancestry = backup.summary.ancestry
+    ancestry = None if ancestry is None else ancestry._replace(first_revision=0)
+    return backup._replace(summary=backup.summary._replace(ancestry=ancestry))
+
+
+def _list_files(branches: Branches, history: History, current: History) -> Deletion:
+    location, newest = branches.location, history[-1].name
+    sizes = list_files(location)
+    folders = list_folders(location)
+    names = _own_names(branches, history, current, {*sizes, *folders})
+    # Older full backups go first, because the newest one requires the changes between them.
+    older = [*sorted(names & branches.listing.unreadable.keys()), *(one.name for one in history)]
+    files = {name.file: sizes.get(name, 0) for name in older if name != newest}
+    paths = [name.folder for name in folders if name in names]
+    changes = sorted(
+        (file for path in paths for file in list_changes(location, path)), reverse=True
+    )
+    files |= {file.name: file.size for file in changes}
+    for path in paths:
+        files |= {f"{path}/{name}": size for name, size in location.files(path).items()}
+    return Deletion(history, files, paths)
+
+
+def _own_names(
+    branches: Branches, history: History, current: History, names: set[Name]
+) -> set[Name]:
+    """Return the names of a history's full backups, including those that are unreadable or gone.
+
+    Forced branches share a cluster ID, so only their time tells whose such remains are. An
+    unreadable backup after the last readable one is kept, because it may be a branch of its own.
+    """
+    cluster_id, began = history[0].name.cluster_id, began_at(history)
+    siblings = [
+        other
+        for other in branches.listing.histories
+        if other is not history and other[0].name.cluster_id == cluster_id
+    ]
+    unreadable = branches.listing.unreadable
+    later = [time for time in map(began_at, [*siblings, current]) if time >= began]
+    last = max(_last_time(history), min(later, default=0) - 1)
+    return {backup.name for backup in history} | {
+        name
+        for name in names
+        if name.cluster_id == cluster_id
+        and began <= name.time <= (_last_time(history) if name in unreadable else last)
+        and not any(began_at(other) <= name.time <= _last_time(other) for other in siblings)
+    }

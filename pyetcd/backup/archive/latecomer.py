@@ -1,0 +1,50 @@
+"""Recognizes a member that is restored after the rest of its new cluster has started.
+
+By then, the location also holds the new cluster's backups. A normal restore would skip past their
+revisions too, giving the late member a different revision and cluster ID than its peers.
+"""
+
+from collections.abc import Callable, Sequence
+
+from pyetcd.backup.archive.branches import Branches
+from pyetcd.backup.archive.catalog import History
+from pyetcd.backup.archive.choice.survey import Survey
+from pyetcd.backup.archive.replay import newest_members
+from pyetcd.backup.errors import BackupError
+from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS
+
+
+def find_awaiting(
+    listed: Sequence[Branches], state: tuple[int, int, int], name: str, id_of: Callable[[int], int]
+) -> int | None:
+    """Return the later revisions that the cluster waiting for member `name` skipped, or None.
+
+    `state` is the cluster ID, log index and revision of the restored data. `id_of` maps a number of
+    later revisions to the cluster ID that this restore would assign. Raises OSError.
+    """
+    survey = Survey(listed)
+    for branch in survey.locations.current():
+        sources = [survey.source_of(copy) for copy in branch]
+        own = [history for _, history in sources]
+        later = max(_without(branches, own).revisions_after(*state) for branches in listed)
+        # The estimate has a margin for any change files that the omitted backups leave behind.
+        margin = 2 * SKIPPED_REVISIONS
+        for earlier in (later, max(later - margin, 0)):
+            if id_of(earlier) == branch[0].cluster_id:
+                return earlier if _awaits(*sources[0], name) else None
+    return None
+
+
+def _without(branches: Branches, omitted: list[History]) -> Branches:
+    histories = branches.listing.histories
+    return branches.limited_to([history for history in histories if history not in omitted])
+
+
+def _awaits(branches: Branches, history: History, name: str) -> bool:
+    """Return whether a majority of the members has started, but the member `name` never has."""
+    try:
+        members = newest_members(branches, history)
+    except BackupError:
+        return False
+    absent = [member.name for member in members if not member.client_urls]
+    return name in absent and 2 * len(absent) < len(members)

@@ -1,0 +1,92 @@
+"""Records in a backup location whether each member is running, or where its log ended.
+
+A marker is an empty file in `markers`, so that it can usually be saved even on a full disk:
+
+    CLUSTER-MEMBER-TIME.running
+    CLUSTER-MEMBER-TIME-LASTWRITE-LASTINDEX.stopped
+
+Only a member's latest marker counts, because a copy of the location may retain the others. A member
+that has crashed therefore counts as running. Releases up to 1.5 neither read nor write markers.
+"""
+
+import re
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from pyetcd.backup.archive.catalog import list_files
+from pyetcd.backup.archive.changes import sets_clock
+from pyetcd.backup.archive.location import Location, write_file
+from pyetcd.server.server import MemberServer
+
+_FOLDER: Final = "markers"
+_NAME: Final = re.compile(
+    r"([0-9a-f]{1,16})-([0-9a-f]{1,16})-(\d{1,11})(?:\.running|-(\d{1,20})-(\d{1,20})\.stopped)",
+    re.ASCII,
+)
+_EVERYTHING: Final = 1 << 60
+
+
+class Stop(NamedTuple):
+    """The end of a stopped member's log, including entries that it has not seen committed."""
+
+    # The index after which no entry changes any data
+    last_write: int
+    last_index: int
+
+    @staticmethod
+    def of(server: MemberServer) -> "Stop":
+        log = server.node.core.log
+        applied = max(server.applier.raft_index, log.base.index)
+        pending = log.slice(applied + 1, _EVERYTHING) if applied < log.last_index else []
+        # When members stop together, an election often leaves a new leader's first entries behind.
+        writes = (entry.index for entry in pending if entry.data and not sets_clock(entry))
+        return Stop(max(writes, default=applied), log.last_index)
+
+
+class Marker(NamedTuple):
+    # A Unix time, raised if necessary so that it orders the markers in a location
+    time: int
+    cluster_id: int
+    member_id: int
+    stop: Stop | None
+
+    @property
+    def file(self) -> str:
+        state = (
+            f"-{self.stop.last_write}-{self.stop.last_index}.stopped" if self.stop else ".running"
+        )
+        return f"{_FOLDER}/{self.cluster_id:x}-{self.member_id:x}-{self.time}{state}"
+
+
+def list_markers(location: Location) -> list[Marker]:
+    """Return the markers of all clusters. Raises OSError."""
+    return [
+        Marker(
+            int(found[3]),
+            int(found[1], 16),
+            int(found[2], 16),
+            Stop(int(found[4]), int(found[5])) if found[4] else None,
+        )
+        for name in location.files(_FOLDER)
+        if (found := _NAME.fullmatch(name))
+    ]
+
+
+def save_marker(location: Location, marker: Marker) -> bool:
+    """Replace a member's marker, and return whether it was saved. Raises BackupError or OSError."""
+    if not list_files(location):
+        return False  # A restore skips a location without backups only if it is empty.
+    markers = list_markers(location)
+    time = max([marker.time, *(other.time + 1 for other in markers)])
+    is_saved = False
+    try:
+        write_file(location.upload(marker._replace(time=time).file, 0, 0), [])
+        is_saved = True
+    finally:
+        for old in markers:
+            is_own = (old.cluster_id, old.member_id) == (marker.cluster_id, marker.member_id)
+            # The record of an earlier stop is wrong now, even if nothing replaces it.
+            if is_own and (is_saved or old.stop):
+                with suppress(PermissionError):
+                    location.delete(old.file)
+    return True

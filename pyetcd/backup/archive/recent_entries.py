@@ -1,0 +1,128 @@
+"""Buffers a member's most recently applied log entries until continuous backup ships them.
+
+The Raft log cannot serve this purpose, because a snapshot discards entries whether or not they have
+been shipped. The buffer has a fixed size. If it fills up while the backup storage is failing, the
+oldest entries are dropped, and a new full backup becomes necessary.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from pyetcd.backup.archive.branches import ancestry_of
+from pyetcd.backup.archive.catalog import Backup, Listing
+from pyetcd.backup.archive.changes import Position
+from pyetcd.server.server import MemberServer
+from pyetcd.v3.machine.state import V3State
+from raft import Entry
+
+MAX_BYTES: Final = 32 << 20
+# The approximate memory overhead of an entry, excluding its data
+_ENTRY_BYTES: Final = 200
+_EVERYTHING: Final = 1 << 60
+
+
+class RecentEntries:
+    """Consecutive committed entries after the position `start`."""
+
+    def __init__(self, server: MemberServer, max_bytes: int) -> None:
+        self._server = server
+        self._max_bytes = max_bytes
+        self.start = Position(0, 0)
+        self._entries: list[Entry] = []
+        self._bytes = 0
+        # The total size of all entries ever added
+        self.total_bytes = 0
+        # Called each time another eighth of the buffer fills
+        self.on_filling: Callable[[], object] = lambda: None
+        self._next_call = 0
+        server.after_apply.append(self.collect)
+
+    @property
+    def last(self) -> Position:
+        if not self._entries:
+            return self.start
+        return Position(self._entries[-1].index, self._entries[-1].time)
+
+    def collect(self) -> None:
+        """Add the entries that were applied since the last call."""
+        log, entries = self._server.node.core.log, self._entries
+        last_index = self.start.index + len(entries)
+        if last_index < log.base.index:
+            # The member started from a snapshot or received one.
+            last_index = log.base.index
+            self.start, self._bytes = Position(last_index, log.base_time), 0
+            entries.clear()
+        count = self._server.applier.raft_index - last_index
+        if count <= 0:
+            return
+        added = log.slice(last_index + 1, _EVERYTHING)[:count]
+        entries += added
+        size = sum([len(entry.data) for entry in added]) + count * _ENTRY_BYTES
+        if self._bytes > self._max_bytes:
+            self._drop_oldest()
+        self._bytes += size
+        self.total_bytes += size
+        if self.total_bytes >= self._next_call:
+            self._next_call = self.total_bytes + self._max_bytes // 8
+            self.on_filling()
+
+    def contains(self, position: Position) -> bool:
+        """Return whether the buffer has all entries after this position."""
+        offset = position.index - self.start.index
+        if not 0 < offset <= len(self._entries):
+            return position == self.start
+        return self._entries[offset - 1].time == position.time
+
+    def after(self, position: Position, last_index: int, max_bytes: int) -> list[Entry]:
+        """Return about `max_bytes` of entries after a buffered position, up to `last_index`."""
+        first = position.index - self.start.index
+        entries = self._entries[first : last_index - self.start.index]
+        return entries[: _count_for(entries, max_bytes)[0]]
+
+    def own_history(self, listing: Listing, state: V3State) -> list[Backup]:
+        """Return the backups in this member's own history, or an empty list if there are none.
+
+        The member must have applied all entries that were committed before `listing` was read.
+        """
+        plausible: list[Backup] = []
+        own = self._server.applier.ancestry
+        for history in reversed(listing.histories):
+            newest = history[-1].summary
+            position = newest.position
+            # Release 1.2 saved no ancestry in state or backups, so a mismatch alone proves nothing.
+            is_same_branch = own is None or own.matches(ancestry_of(history))
+            is_before_branch = own is not None and position.index <= own.raft_index
+            is_in_range = (own.first_revision if own else 0) <= newest.revision <= state.revision
+            if not is_in_range or (is_before_branch and not is_same_branch):
+                continue
+            if self.contains(position):
+                return history
+            if position.index < self.start.index and position.time <= self.start.time:
+                # The newest backup precedes our buffer, but that is true of any short history, even
+                # one begun while our data disks were detached. Only a matching clock offset proves
+                # that the history is ours.
+                if newest.clock and newest.clock == state.revision_times.offset_of(newest.revision):
+                    return history
+                if is_same_branch:
+                    plausible = plausible or history
+        return plausible
+
+    def _drop_oldest(self) -> None:
+        # Each deletion shifts the whole list, so drop extra entries to make deletions less
+        # frequent.
+        count, size = _count_for(self._entries, self._bytes - self._max_bytes * 31 // 32)
+        dropped = self._entries[count - 1]
+        self.start = Position(dropped.index, dropped.time)
+        del self._entries[:count]
+        self._bytes -= size
+
+
+def _count_for(entries: list[Entry], wanted_bytes: int) -> tuple[int, int]:
+    """Return the count and total size of the leading entries needed to reach `wanted_bytes`."""
+    count = size = 0
+    for entry in entries:
+        count += 1
+        size += len(entry.data) + _ENTRY_BYTES
+        if size >= wanted_bytes:
+            break
+    return count, size

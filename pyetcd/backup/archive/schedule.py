@@ -1,0 +1,501 @@
+"""Saves a full backup once per `--backup-interval` (a *slot*), and an extra one whenever needed.
+
+The event loop encodes the file in short steps and a worker writes it, so requests are not delayed
+by storage that is slow, full or hung.
+
+The leader saves first, and each follower checks later whether the slot already has a backup.
+Members that share a location therefore save one backup in total, and members with separate
+locations save one each. A follower whose location has no backup of the current branch hardly waits,
+because a restore from there would return to an abandoned branch.
+"""
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import partial
+from itertools import count, islice
+from typing import Final
+
+from pyetcd.backup.archive import recent_entries
+from pyetcd.backup.archive.branches import Branches, ancestry_of, beginning_of
+from pyetcd.backup.archive.catalog import (
+    Backup,
+    Catalog,
+    History,
+    Listing,
+    Name,
+    newest_folder,
+)
+from pyetcd.backup.archive.changes import ChangeFile
+from pyetcd.backup.archive.choice.ambiguity import AmbiguityCheck
+from pyetcd.backup.archive.full_backup import (
+    Beginning,
+    End,
+    Summary,
+    capture_backup,
+    summarize,
+)
+from pyetcd.backup.archive.location import Location, Upload, open_location
+from pyetcd.backup.archive.markers import Marker, Stop, save_marker
+from pyetcd.backup.archive.retention import Span, describe_retention, kept_changes, prune
+from pyetcd.backup.archive.shipper import Shipper
+from pyetcd.backup.archive.space import Space
+from pyetcd.backup.archive.worker import Failures, ThreadWorker, Worker, catch_up
+from pyetcd.backup.errors import BackupError
+from pyetcd.base.scheduler import Work
+from pyetcd.base.step_size import StepSize
+from pyetcd.config.backups import BackupConfig
+from pyetcd.monitoring.metric import Metric, counter, gauge
+from pyetcd.moved import logger_name
+from pyetcd.server.memory.readers import BACKUP_SECONDS, KEEPS_HISTORY
+from pyetcd.server.server import MemberServer
+from pyetcd.v3.machine.database import DatabaseFile
+from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.services.snapshot import with_digest
+from pyetcd.v3.store.frozen import FrozenStore
+from raft import StorageConfig
+
+log = logging.getLogger(logger_name(__name__))
+
+# The retry delay doubles after each failure, within these bounds.
+_FIRST_RETRY_SECONDS: Final = 2.0
+_LAST_RETRY_SECONDS: Final = 60.0
+# The minimum time between a backup and the next unscheduled backup
+_SPACING_SECONDS: Final = 30.0
+# The delay between successive followers' attempts to save a backup that is due. It is shortened if
+# necessary, so that _FOLLOWERS_PER_SLOT attempts fit into one backup interval.
+_FOLLOWER_SECONDS: Final = 60.0
+_FOLLOWERS_PER_SLOT: Final = 20
+# The same delay for a location's first backup, or one that frees space. It is just long enough for
+# a shared location to get a single small one.
+_URGENT_SECONDS: Final = 1.0
+# How often the wall clock is read. Polling is necessary because a timer would miss clock jumps.
+_POLL_SECONDS: Final = 1.0
+# How often a member checks which cluster a restore would choose
+_AMBIGUITY_SECONDS: Final = 60.0
+# How long the record of a stop may delay the shutdown
+_MARKER_SECONDS: Final = 2.0
+# How many bytes are passed to the worker at a time
+_BLOCK_BYTES: Final = 1 << 20
+_DELETED_AT_ONCE: Final[StepSize] = 50
+_DIGEST_BYTES: Final = 32
+
+
+class ScheduledBackups:
+    """Runs a member's full and continuous backups, and exports their metrics."""
+
+    def __init__(
+        self,
+        config: BackupConfig,
+        server: MemberServer,
+        state: V3State,
+        location: Location | None = None,
+        new_worker: Callable[[], Worker] = ThreadWorker,
+        *,
+        storage: StorageConfig | None = None,
+    ) -> None:
+        """Set up the backups, which leave space for the member's own files in `storage`.
+
+        Virtual-time tests can override `location` and `new_worker`.
+        """
+        self._config = config
+        self._server = server
+        self._state = state
+        writer = f"{server.cluster_id:x}-{server.member_id:x}"
+        self._location = location or open_location(
+            config.directory, writer, backoff=False, encryption=config.encryption
+        )
+        self._catalog = Catalog(self._location)
+        # Unlike `_catalog`, this catalog includes the backups of other clusters.
+        self._whole_catalog = Catalog(self._location)
+        self._ambiguity = AmbiguityCheck(self._whole_catalog)
+        # The ID of this member's backup history, or None until that history has a backup
+        self._history_id: tuple[int, int] | None = None
+        # Whether the last listing showed no backup of that history
+        self._is_missing = False
+        self._worker = new_worker()
+        buffer_bytes = recent_entries.MAX_BYTES if config.changes_seconds else 0
+        self._recent = recent_entries.RecentEntries(server, buffer_bytes)
+        self._space = Space(config, server, self._location, storage)
+        self._shipper = Shipper(
+            server,
+            state,
+            self._recent,
+            self._catalog,
+            self._space,
+            new_worker(),
+            config.changes_seconds,
+        )
+        self._tasks: list[asyncio.Task[None]] = []
+        # The Unix time of the newest full backup, or 0 if none is known
+        self._last_success = 0
+        # When this member last saved a backup and last checked for ambiguity, in event-loop time
+        self._saved_at = self._checked_at = -math.inf
+        # Whether the backup in progress was abandoned because it held up writes
+        self._is_abandoned = False
+        # Whether the location has the marker which shows that this member is running
+        self._is_marked = False
+        self._marker_due = asyncio.Event()
+        self._failures = Failures(f"could not save a backup in {self._location}")
+
+    def start(self) -> None:
+        """Start the backup tasks now, not at the next slot, to reveal misconfiguration early."""
+        log.info("%s", describe_retention(self._config))
+        self._tasks.append(asyncio.create_task(self._mark_running()))
+        self._tasks.append(asyncio.create_task(self._run()))
+        self._tasks.append(asyncio.create_task(self._space.run(self._worker)))
+        if self._config.changes_seconds:
+            self._tasks.append(asyncio.create_task(self._shipper.run()))
+
+    def stop(self) -> None:
+        """Cancel the backup tasks, abandoning any backup in progress."""
+        for task in self._tasks:
+            task.cancel()
+
+    async def finish(self) -> None:
+        """Stop, and ship the last changes, so that a clean shutdown leaves a complete backup."""
+        self.stop()
+        await self._shipper.finish()
+
+    async def record_stop(self) -> None:
+        """Record where the log ends. Call this after `finish`, once the log can no longer grow."""
+        await self._shipper.finish()
+        try:
+            async with asyncio.timeout(_MARKER_SECONDS):
+                await self._mark(Stop.of(self._server))
+        except (BackupError, OSError) as error:
+            reason = str(error) or "the storage is too slow"
+            log.warning(
+                "could not record the stop of this member in %s: %s", self._location, reason
+            )
+
+    def metrics(self) -> Iterator[Metric]:
+        yield gauge(
+            "pyetcd_backup_last_success_timestamp_seconds",
+            "Time of the newest full backup in --backup-dir, in seconds since 1970; 0 without any.",
+            self._last_success,
+        )
+        yield counter(
+            "pyetcd_backup_failures_total",
+            "Failed attempts to save a backup or to ship changes to --backup-dir.",
+            self._failures.count + self._shipper.failures.count + self._space.failures.count,
+        )
+        yield gauge(
+            "pyetcd_backup_interval_seconds",
+            "Time between two full backups, as set by --backup-interval.",
+            self._config.interval_seconds,
+        )
+        yield gauge(
+            "pyetcd_backup_restore_ambiguous",
+            "1 if a restore from --backup-dir would not choose this cluster without --from.",
+            int(self._ambiguity.is_ambiguous),
+        )
+        yield gauge(
+            "pyetcd_backup_missing",
+            "1 if --backup-dir has no backup since this cluster was created, restored or forced.",
+            int(self._is_missing),
+        )
+        yield gauge(
+            "pyetcd_backup_shortened_to_timestamp_seconds",
+            "Start of the restorable period if a lack of space has shortened it; otherwise 0.",
+            self._space.shortage.shortened_to,
+        )
+        yield gauge(
+            "pyetcd_backup_space_low",
+            "1 if the backups take disk space that the member's data may need later.",
+            int(self._space.shortage.is_over_budget),
+        )
+        yield gauge(
+            "pyetcd_backup_paused",
+            "1 if --backup-dir has no space for the next full backup or the next changes.",
+            int(self._failures.lacks_space or self._shipper.failures.lacks_space),
+        )
+        if self._config.changes_seconds:
+            yield gauge(
+                "pyetcd_backup_changes_last_success_timestamp_seconds",
+                "All writes acknowledged before this time can be restored from --backup-dir.",
+                self._shipper.covered_until,
+            )
+            yield gauge(
+                "pyetcd_backup_changes_interval_seconds",
+                "Time between two shipments of changes, as set by --backup-changes-interval.",
+                self._config.changes_seconds,
+            )
+
+    # ------------------------------------------------------------------------------- schedule
+
+    async def _run(self) -> None:
+        await self._server.ready.wait()
+        clock = asyncio.get_running_loop().time
+        interval = self._config.interval_seconds
+        finished_slot, retry = None, _FIRST_RETRY_SECONDS
+        due_since: float | None = None
+        while True:
+            pause = min(_POLL_SECONDS, interval / _FOLLOWERS_PER_SLOT)
+            slot = self._now() // interval
+            is_needed = self._shipper.needs_full_backup or self._ambiguity.needs_full_backup
+            is_needed = is_needed and clock() - self._saved_at >= _SPACING_SECONDS
+            if slot == finished_slot and not is_needed and not self._space.needs_full_backup:
+                due_since = None
+                self._failures.clear()  # An extra backup that failed is no longer needed.
+            else:
+                try:
+                    if (due_since is None or self._is_missing) and not self._server.is_leader:
+                        await self._list()  # The delay depends on what the location holds.
+                    due_since = clock() if due_since is None else due_since
+                    if clock() - due_since >= self._delay():
+                        await self._back_up(slot, is_needed=is_needed)
+                        self._failures.clear()
+                        finished_slot, due_since, retry = slot, None, _FIRST_RETRY_SECONDS
+                except Exception as error:
+                    self._failures.add(error)
+                    pause, retry = min(retry, interval), min(2 * retry, _LAST_RETRY_SECONDS)
+            await self._check_ambiguity()
+            await asyncio.sleep(pause)
+
+    async def _mark_running(self) -> None:
+        while True:
+            self._marker_due.clear()
+            try:
+                self._is_marked = self._is_marked or await self._mark(None)
+            except (BackupError, OSError):  # The backups report storage failures.
+                await asyncio.sleep(_FIRST_RETRY_SECONDS)
+            else:
+                await self._marker_due.wait()
+
+    async def _mark(self, stop: Stop | None) -> bool:
+        marker = Marker(int(self._now()), self._server.cluster_id, self._server.member_id, stop)
+        return await self._worker.run(partial(save_marker, self._location, marker))
+
+    async def _check_ambiguity(self) -> None:
+        now = asyncio.get_running_loop().time()
+        if self._history_id is not None and now - self._checked_at >= _AMBIGUITY_SECONDS:
+            self._checked_at = now
+            try:
+                await self._worker.run(partial(self._ambiguity.run, self._history_id))
+            except (BackupError, OSError):
+                pass  # Storage failures are reported by the backup task.
+            except Exception:
+                log.exception("could not check the backups of other clusters")
+
+    def _delay(self) -> float:
+        """Return how long this member waits for another member to save a backup that is due."""
+        needs_space = self._space.needs_full_backup
+        if self._server.is_leader or (needs_space and not self._shipper.is_following):
+            return 0.0
+        before = [
+            member_id
+            for member_id in self._server.cluster.members
+            if member_id < self._server.member_id
+        ]
+        longest = _URGENT_SECONDS if self._is_missing or needs_space else _FOLLOWER_SECONDS
+        step = min(longest, self._config.interval_seconds / _FOLLOWERS_PER_SLOT)
+        return step * (1 + len(before))
+
+    def _now(self) -> float:
+        return self._server.wall_clock() / 1e9
+
+    # ------------------------------------------------------------------------------ one backup
+
+    async def _back_up(self, slot: float, *, is_needed: bool) -> None:
+        """Save a backup if none exists for this time slot, or if an extra one is needed.
+
+        Raises BackupError or OSError on failure.
+        """
+        listing, history = await self._list()
+        await self._space.make_room(self._worker)
+        is_needed = self._space.needs_full_backup or (
+            is_needed and self._shipper.has_tried(history)
+        )
+        slot_start, now = slot * self._config.interval_seconds, self._now()
+        in_slot = [
+            listed.name.time for listed in history if slot_start <= listed.name.time <= now + 1
+        ]
+        if in_slot and not is_needed:
+            self._last_success, self._history_id = max(in_slot), history[-1].history_id
+            return
+        others: tuple[End, ...] = ()
+        if not history:
+            others = await self._worker.run(self._find_ends)
+        # Earlier folders are pruned sooner, so the summary must not promise their changes.
+        chain = await self._worker.run(partial(newest_folder, self._location, history))
+        backup = self._next_backup(listing, history, others)
+        # Pass the same `now` to `kept_changes` and to pruning, so that pruning keeps exactly the
+        # changes that the backup's summary lists.
+        now, shipped = self._now(), self._shipped(history, chain, backup.summary)
+        kept = kept_changes([*history, backup], shipped, self._config, now)
+        if self._space.is_short:
+            kept = ()  # Verification must not expect changes that eviction may delete.
+        shipped_index = max((file.last.index for file in chain), default=0)
+        summary = backup.summary._replace(kept_changes=kept, shipped_index=shipped_index)
+        try:
+            await self._save(backup._replace(summary=summary))
+        except BackupError:
+            # Prune anyway: if --max-backups was lowered, this can free space on a full disk.
+            await self._prune(listing, history, now)
+            raise
+        # The summary does not account for backups that other members have saved meanwhile, so
+        # pruning must not count them either.
+        known = {listed.name for listed in (*history, backup)}
+        listing, history = await self._list()
+        await self._prune(listing, [listed for listed in history if listed.name in known], now)
+        await self._space.make_room(self._worker)
+
+    async def _list(self) -> tuple[Listing, list[Backup]]:
+        """Return all backups with this cluster ID, and the subset in this member's history."""
+        listing = await self._worker.run(partial(self._catalog.read, self._server.cluster_id))
+        await catch_up(self._server)
+        self._recent.collect()
+        history = self._recent.own_history(listing, self._state)
+        self._is_missing = not history
+        if history:
+            self._marker_due.set()  # No marker can be saved before the first backup.
+        else:
+            self._is_marked = False  # The location may have been emptied.
+        self._space.follow(history)
+        return listing, history
+
+    def _find_ends(self) -> tuple[End, ...]:
+        return Branches(self._location, self._whole_catalog.read()).ends()
+
+    def _next_backup(self, listing: Listing, history: History, others: tuple[End, ...]) -> Backup:
+        """Return the metadata for a new backup. If `history` is empty, start a new history."""
+        server, taken = self._server, listing.names
+        # Round the time up, so that the backup contains no later writes. Skip names that are taken,
+        # so that no backup is overwritten.
+        moments = count(math.ceil(self._now()))
+        names = (Name.create(moment, server.cluster_id, server.name) for moment in moments)
+        name = next(candidate for candidate in names if candidate not in taken)
+        generation = history[-1].summary.generation if history else self._begin_history(listing)
+        has_changes = bool(self._config.changes_seconds)
+        summary = summarize(server, self._state, generation, has_changes=has_changes)
+        summary = summary._replace(
+            ancestry=ancestry_of([*history, Backup(name, 0, summary)]),
+            beginning=beginning_of(history) if history else Beginning(name.time, others),
+            has_markers=True,
+        )
+        # Estimate the size, because the exact value requires preparing the file, which is slow.
+        return Backup(name, self._state.store.size, summary)
+
+    def _begin_history(self, listing: Listing) -> int:
+        """Return the generation for a history that has no backup yet."""
+        if not listing.histories:
+            return 0
+        other, ancestry = listing.histories[-1][-1], self._server.applier.ancestry
+        if ancestry is None or ancestry.matches(ancestry_of(listing.histories[-1])):
+            log.error(
+                "this cluster, at revision %d, does not continue its backup %s/%s, at revision %d:"
+                " it has lost data or was bootstrapped again; the earlier backups are kept until"
+                " you restore or delete them",
+                self._state.store.revision,
+                self._location,
+                other.name.file,
+                other.summary.revision,
+            )
+        return other.summary.generation + 1
+
+    def _shipped(self, history: History, chain: list[ChangeFile], summary: Summary) -> list[Span]:
+        """Return the log ranges before a new backup that have been shipped or soon will be."""
+        spans: list[Span] = []
+        indexes = [backup.summary.position.index for backup in history]
+        for after, last in history[-1].summary.kept_changes if history else ():
+            # The first backups in a span may have been evicted with their changes.
+            spans.append((next((index for index in indexes if index >= after), last), last))
+        if continuous := [
+            backup.summary.position for backup in history if backup.summary.has_changes
+        ]:
+            end = max([continuous[-1], *(file.last for file in chain)])
+            is_intact = summary.has_changes and self._recent.contains(end)
+            spans.append((continuous[-1].index, (summary.position if is_intact else end).index))
+        return spans
+
+    async def _save(self, backup: Backup) -> None:
+        """Save the current state, which the caller has just confirmed with a quorum."""
+        name = backup.name
+        frozen = self._state.store.freeze()
+        is_saved = self._is_abandoned = False
+        frozen.pin.interrupt = partial(self._give_way, frozen)
+        try:
+            file = capture_backup(self._server, self._state, frozen, backup.summary)
+            self._shipper.begin_full_backup(backup)
+            await self._in_steps(file.prepare())
+            size = file.size + _DIGEST_BYTES
+            await self._upload(name, size, file)
+            is_saved = True
+        finally:
+            frozen.pin.release()
+            self._shipper.end_full_backup(is_saved=is_saved)
+        self._last_success, self._saved_at = name.time, asyncio.get_running_loop().time()
+        self._history_id, self._ambiguity.needs_full_backup = backup.history_id, False
+        self._is_missing = False
+        log.info("saved the backup %s/%s with %d bytes", self._location, name.file, size)
+
+    def _give_way(self, frozen: FrozenStore, reason: str, seconds: float) -> None:
+        """Abandon the backup if it is holding up writes. This works even if the storage hangs."""
+        if reason == KEEPS_HISTORY and seconds >= BACKUP_SECONDS:
+            self._is_abandoned = True
+            frozen.pin.release()
+
+    async def _upload(self, name: Name, size: int, file: DatabaseFile) -> None:
+        unfinished = ExitStack()
+        reserve = await self._space.make_room(self._worker, backup=size)
+
+        def begin() -> Upload:
+            upload = self._space.upload(name.file, size, reserve)
+            # Register this in the worker, because the task may be cancelled before it resumes.
+            unfinished.callback(upload.abort)
+            return upload
+
+        try:
+            upload = await self._worker.run(begin)
+            chunks = with_digest(file.chunks())
+            while block := await self._next_block(chunks):
+                await self._worker.run(partial(upload.write, block))
+            await self._worker.run(upload.commit)
+        except BaseException:
+            self._worker.clean_up(unfinished.close)
+            raise
+
+    async def _next_block(self, chunks: Iterator[bytes]) -> bytes:
+        block: list[bytes] = []
+
+        def steps() -> Iterator[None]:
+            size = 0
+            while size < _BLOCK_BYTES and (chunk := next(chunks, None)) is not None:
+                block.append(chunk)
+                size += len(chunk)
+                yield
+
+        await self._in_steps(steps())
+        return b"".join(block)
+
+    async def _prune(self, listing: Listing, history: History, now: float) -> None:
+        deletions = prune(self._location, listing, history, self._config, now)
+        try:
+            # Delete in batches, because deleting a whole folder from an object store can take
+            # minutes and would exceed the worker's timeout.
+            while await self._worker.run(lambda: list(islice(deletions, _DELETED_AT_ONCE))):
+                pass
+        except OSError as error:
+            raise BackupError(f"cannot delete old backups: {error.strerror}") from None
+
+    async def _in_steps(self, steps: Iterator[None]) -> None:
+        """Run `steps` in the scheduler's time slices, and propagate any exception."""
+        done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        def work() -> Work:
+            try:
+                while not done.done():
+                    if self._is_abandoned:
+                        raise BackupError("the storage is too slow for the rate of writes")
+                    next(steps)
+                    yield None
+            except StopIteration:
+                done.set_result(None)
+            except Exception as error:
+                done.set_exception(error)
+
+        self._server.scheduler.add(work())
+        await done

@@ -1,0 +1,82 @@
+"""Finds and restores the newest backup in `--backup-dir`, for members that start without data.
+
+Both functions block, so call them in a thread.
+"""
+
+import logging
+from functools import partial
+from pathlib import Path
+from threading import Event
+from typing import Final
+
+from pyetcd.backup.archive.branches import Branches
+from pyetcd.backup.archive.catalog import Catalog, History, last_index
+from pyetcd.backup.archive.choice.best_copy import read_archive
+from pyetcd.backup.archive.choice.survey import current_histories, describe_for_peers
+from pyetcd.backup.archive.location import open_location
+from pyetcd.backup.archive.replay import has_no_keys
+from pyetcd.backup.backup import create_members, skip_past
+from pyetcd.backup.creating import Target, require_empty
+from pyetcd.backup.errors import BackupError
+from pyetcd.backup.evidence import NewestBackup
+from pyetcd.base.parsers.backup_location import S3Url
+from pyetcd.base.parsers.moment import show_with_offset
+from pyetcd.base.system.logs import NOTICE
+from pyetcd.moved import logger_name
+from pyetcd.server.startup.identity import Identity
+
+log = logging.getLogger(logger_name(__name__))
+
+# A history with more changes than this is assumed to have keys, because waiting members describe
+# their backups every few seconds. If that is wrong, they merely ask the operator to choose.
+_MAX_REPLAYED_BYTES: Final = 1 << 20
+
+
+def find_newest(catalog: Catalog) -> NewestBackup:
+    """Return the current cluster's newest backup and its last restorable index. Raises OSError."""
+    location, listing = catalog.location, catalog.read()
+    if not listing.names:
+        return NewestBackup()
+    branches = Branches(location, listing)
+    current = current_histories(branches, partial(has_no_keys, branches))
+    name = max([*listing.unreadable, *(backup.name for history in current for backup in history)])
+    path = f"{location}/{name.file}"
+    copies = describe_for_peers(branches, partial(_is_empty, branches))
+    for history in listing.histories:
+        if any(backup.name == name for backup in history):
+            summary = history[-1].summary
+            index = last_index(branches.chain(history), summary.position.index)
+            return NewestBackup(path, f"{name.cluster_id:x}-{summary.generation}", index, copies)
+    return NewestBackup(path, copies=copies)
+
+
+def _is_empty(branches: Branches, history: History) -> bool:
+    size = sum(file.size for file in branches.chain(history))
+    return size <= _MAX_REPLAYED_BYTES and has_no_keys(branches, history)
+
+
+def restore_newest(
+    location: Path | S3Url, target: Target, identity: Identity, stop: Event | None = None
+) -> None:
+    """Create a member's data directory from the newest backup and all changes after it.
+
+    Raises BackupError if the choice of backup is ambiguous or a damaged file would cause writes to
+    be lost, since those cases need an operator's decision. A failed restore leaves no files behind.
+    """
+    require_empty(target)
+    restored = read_archive(open_location(location, stop=stop))
+    if restored.problems:
+        raise BackupError(
+            f"{'; '.join(restored.problems)}; to accept this, run pyetcdctl snapshot restore"
+        )
+    skipped, _ = skip_past(restored.later_revisions, restored.salt)
+    revision = restored.data[2].store.revision  # Read this before `create_members` bumps it.
+    predecessor = restored.backup.name.cluster_id
+    members, evidence = [(target, identity)], (0, revision + restored.later_revisions)
+    summary = create_members(
+        restored.data, members, skipped, predecessor=predecessor, evidence=evidence
+    )
+    text = "restored the data as of %s, revision %d; any later writes are lost"
+    log.log(NOTICE, text, show_with_offset(restored.time), revision)
+    for remark in summary.access_remarks:
+        log.log(NOTICE, "%s", remark)

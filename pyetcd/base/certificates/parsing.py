@@ -1,0 +1,51 @@
+"""Parses certificates with the package cryptography, which the standalone client does not have."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from pyetcd.base.certificates.pem import Path, read_pem
+
+if TYPE_CHECKING:
+    from cryptography import x509
+
+
+def parse_certificates(encoded: Iterable[bytes]) -> list["x509.Certificate"]:
+    """Parse certificates in DER format, skipping malformed ones, which OpenSSL may still accept."""
+    # Imported lazily, because it is slow to load and only members with TLS need it.
+    from cryptography import x509
+
+    parsed = []
+    for certificate in encoded:
+        with suppress(ValueError, x509.InvalidVersion):
+            loaded = x509.load_der_x509_certificate(certificate)
+            _ = loaded.subject, loaded.issuer  # Names are only parsed on first use.
+            parsed.append(loaded)
+    return parsed
+
+
+def identities_in(certificate: "x509.Certificate") -> set[str]:
+    """Return the names of a certificate's subject and issuer, and their key identifiers in hex."""
+    from cryptography import x509
+
+    found = {certificate.subject.rfc4514_string(), certificate.issuer.rfc4514_string()}
+    with suppress(ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        for value in (extension.value for extension in certificate.extensions):
+            if isinstance(value, x509.SubjectKeyIdentifier | x509.AuthorityKeyIdentifier):
+                found.add((value.key_identifier or b"").hex())
+    return found - {""}
+
+
+def common_name_of(certificate: "x509.Certificate") -> str:
+    """Return the common name, or "" if there is none. Of several, the last one counts, as in Go."""
+    from cryptography import x509
+
+    names = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+    return str(names[-1].value) if names else ""
+
+
+def read_common_name(path: Path) -> str:
+    """Return the common name of a file's first certificate. Raises OSError or ValueError."""
+    from cryptography import x509
+
+    return common_name_of(x509.load_pem_x509_certificate(read_pem(path)))

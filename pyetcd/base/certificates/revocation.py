@@ -1,0 +1,158 @@
+"""Remembers what a port's certificate revocation lists (CRLs) have revoked.
+
+As in etcd, a CRL applies to all CAs, its signature is not checked, and it stays in effect after it
+expires. Unlike in etcd, a revocation outlasts a file that is missing, incomplete or older than its
+predecessor. A member saves its revocations in its data directory, so this also holds at startup.
+"""
+
+import hashlib
+import json
+import logging
+import threading
+from collections.abc import Collection, Iterable
+from pathlib import Path
+from typing import Final
+
+from pyetcd.base.certificates.crl_file import CrlFile, Source, Sources, read_crl_file
+from pyetcd.base.system.files import flush_directory, flush_file
+from pyetcd.moved import logger_name
+
+log = logging.getLogger(logger_name(__name__))
+
+# How long a stopping member waits for a slow disk to save the revocations
+_STOP_SECONDS: Final = 1.0
+
+
+class Revocations:
+    """The revoked certificates of one port.
+
+    Invariant: a certificate stays revoked until its CA issues a newer, complete list of the same
+    scope without it, or until the file has no list from that CA and the port does not use that CA.
+    """
+
+    def __init__(self, flag: str, path: str, saved: Path | None = None) -> None:
+        """Read the file `saved`, if it exists. Call `load` to read the CRL file at `path`."""
+        self._label = f"{flag} {path}"
+        self._path = path
+        self._saved = saved
+        self._saving: threading.Thread | None = None
+        self._save_lock = threading.Lock()
+        # The revocations in effect, or None if no list has ever been read
+        self._sources = _read_saved(saved) if saved is not None else None
+        self.serials: frozenset[int] = frozenset()
+        # Identifies `serials`, so that members can compare them
+        self.checksum = ""
+        # Why the revocations in effect are not those of the file, or "" if they are
+        self.problem = ""
+        self.is_unreadable = False
+        self._adopt(self._sources)
+
+    def load(self, known_issuers: Collection[str]) -> None:
+        """Read the file. Raises ValueError if it is unusable and no earlier list is known.
+
+        `known_issuers` has the names and key identifiers of the CAs that the port uses.
+        """
+        try:
+            file = read_crl_file(self._path)
+        except ValueError as error:
+            if self._sources is None:
+                raise
+            self.is_unreadable = True
+            self._report(f"{error}. Until then, the previous list stays in effect")
+            return
+        self.is_unreadable = False
+        sources, before = dict(file.sources), self.serials
+        for revoked, source in (self._sources or {}).items():
+            if revoked in sources:
+                if source.version > sources[revoked].version:
+                    sources[revoked] = source
+            elif not _is_lifted(source, file, known_issuers):
+                sources[revoked] = source
+        self._adopt(sources)
+        kept = self.serials - {serial for serial, _ in file.sources}
+        if lifted := before - self.serials:
+            log.warning("%s: no longer revokes %s", self._label, _describe(lifted))
+        self._report(
+            f"the file is outdated or incomplete, so this member still rejects {_describe(kept)};"
+            " install the current, complete CRL, or issue a newer one"
+            if kept
+            else ""
+        )
+
+    def save(self) -> None:
+        """Start saving the revocations in a thread, because the disk may hang."""
+        if self._saved is not None:
+            self._saving = threading.Thread(
+                target=self._write, args=(self._saved,), name="save-crl", daemon=True
+            )
+            self._saving.start()
+
+    def stop(self) -> None:
+        if self._saving is not None:
+            self._saving.join(_STOP_SECONDS)
+
+    def _adopt(self, sources: Sources | None) -> None:
+        self._sources, self.serials = sources, frozenset(serial for serial, _ in sources or ())
+        self.checksum = hashlib.sha256(str(sorted(self.serials)).encode()).hexdigest()[:12]
+
+    def _report(self, problem: str) -> None:
+        if problem and problem != self.problem:
+            log.warning("%s: %s", self._label, problem)
+        self.problem = problem
+
+    def _write(self, path: Path) -> None:
+        with self._save_lock:
+            lists: dict[Source, list[str]] = {}
+            for (serial, _), source in (self._sources or {}).items():
+                lists.setdefault(source, []).append(f"{serial:x}")
+            content = [
+                {**source._asdict(), "serials": serials} for source, serials in lists.items()
+            ]
+            unfinished = path.with_suffix(".new")
+            try:
+                with unfinished.open("w") as file:
+                    json.dump(content, file)
+                    flush_file(file)
+                unfinished.replace(path)
+                flush_directory(path.parent)
+            except FileNotFoundError:
+                pass  # The member has no data yet. It saves again once it starts serving.
+            except OSError as error:
+                log.warning("%s: cannot save a copy in %s: %s", self._label, path, error.strerror)
+
+
+def _is_lifted(source: Source, file: CrlFile, known_issuers: Collection[str]) -> bool:
+    """Return whether a revocation that the file lacks was removed on purpose."""
+    if source.issuer in file.issuers:
+        # A CA that has renewed its key keeps a separate list for the old one.
+        needs_same_key = source.key in known_issuers
+        return any(
+            (crl.issuer, crl.scope) == (source.issuer, source.scope)
+            and crl.version > source.version
+            and (crl.key in ("", source.key) or not needs_same_key)
+            for crl in file.complete_lists
+        )
+    return source.issuer not in known_issuers and source.authority not in known_issuers
+
+
+def _read_saved(path: Path) -> Sources | None:
+    try:
+        sources: Sources = {}
+        for entry in json.loads(path.read_bytes()):
+            date, number = map(int, entry["version"])
+            issuer = str(entry["issuer"])
+            # Release 1.5 saves none of these.
+            scope, authority = str(entry.get("scope", "")), str(entry.get("authority", issuer))
+            source = Source(issuer, (date, number), scope, authority, str(entry.get("key", "")))
+            sources |= {(int(serial, 16), issuer): source for serial in entry["serials"]}
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError, TypeError, KeyError) as error:
+        log.warning("ignoring the saved revocations in %s: %s", path, error)
+        return None
+    return sources
+
+
+def _describe(serials: Iterable[int]) -> str:
+    first, *others = sorted(serials)
+    return f"certificate {first:x}" + (f" and {len(others)} more" if others else "")

@@ -1,0 +1,61 @@
+"""Generates the certificates for `--auto-tls` and `--peer-auto-tls`.
+
+They provide encryption but no authentication, because anyone can generate such a certificate.
+"""
+
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from pyetcd.base.certificates.files import SelfSigned
+from pyetcd.base.system.files import private_opener
+
+if TYPE_CHECKING:
+    from cryptography import x509
+
+
+def create_if_needed(wanted: SelfSigned, cert_file: Path, key_file: Path) -> None:
+    """Generate a certificate and its key, unless valid ones exist. Raises OSError."""
+    # Imported lazily, because it is slow to load and few members need it.
+    from cryptography import x509
+    from cryptography.hazmat.primitives import hashes
+    from cryptography.hazmat.primitives.asymmetric import ec
+    from cryptography.hazmat.primitives.serialization import (
+        Encoding,
+        NoEncryption,
+        PrivateFormat,
+    )
+    from cryptography.x509.oid import ExtendedKeyUsageOID
+
+    now = datetime.now(UTC)
+    if cert_file.exists() and key_file.exists():
+        old = x509.load_pem_x509_certificate(cert_file.read_bytes())
+        if old.not_valid_after_utc > now:
+            return
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, "etcd")])
+    usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+    certificate = (
+        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
+        .not_valid_before(now)
+        .not_valid_after(now + timedelta(days=365 * wanted.years))
+        .add_extension(x509.SubjectAlternativeName(list(map(_name, wanted.hosts))), critical=False)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    cert_file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    content = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+    with open(key_file, "wb", opener=private_opener) as file:
+        file.write(content)
+    cert_file.write_bytes(certificate.public_bytes(Encoding.PEM))
+
+
+def _name(host: str) -> "x509.GeneralName":
+    from cryptography import x509
+
+    try:
+        return x509.IPAddress(ip_address(host.partition("%")[0]))
+    except ValueError:
+        return x509.DNSName(host)

@@ -1,0 +1,189 @@
+"""Log destinations: streams, files with rotation, and the systemd journal."""
+
+import errno
+import logging
+import os
+import re
+import socket
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pyetcd.base.system.logs import NOTICE, JsonHandler, LineHandler
+from pyetcd.moved import logger_name
+
+JOURNAL: Final = "systemd/journal"
+JOURNAL_SOCKET: Final = "/run/systemd/journal/socket"
+STREAMS: Final = ("stderr", "stdout")
+# The size at which messages are truncated, because the socket rejects datagrams above 200 kB.
+_MAX_JOURNAL_BYTES: Final = 100_000
+_DAY_SECONDS: Final = 24 * 3600
+# Each syslog priority and the lowest log level that maps to it
+_PRIORITIES: Final = (
+    (2, logging.CRITICAL),
+    (3, logging.ERROR),
+    (4, logging.WARNING),
+    (5, NOTICE),
+    (6, logging.INFO),
+)
+
+
+class Rotation(NamedTuple):
+    """Log rotation settings, named as in `--log-rotation-config-json`."""
+
+    # The size in MiB at which a file is rotated.
+    maxsize: int = 100
+    # The number of days to keep rotated files, or 0 to keep them forever.
+    maxage: int = 0
+    # The number of rotated files to keep, or 0 to keep them all.
+    maxbackups: int = 0
+    # Whether the timestamps in rotated file names use local time instead of UTC.
+    localtime: bool = False
+    compress: bool = False
+
+
+def open_outputs(
+    outputs: tuple[str, ...], *, as_json: bool = False, rotation: Rotation | None = None
+) -> Iterator[LineHandler]:
+    """Yield a handler for each `--log-outputs` entry. Raises OSError if one cannot be opened."""
+    create = JsonHandler if as_json else LineHandler
+    for output in outputs:
+        if output == JOURNAL:
+            yield JournalHandler()
+        elif output in STREAMS:
+            yield create(sys.stdout if output == "stdout" else sys.stderr)
+        else:
+            yield create(LogFile(Path(output), rotation))
+
+
+class LogFile:
+    """A log file that is rotated when full, and reopened if another program moves it."""
+
+    def __init__(self, path: Path, rotation: Rotation | None = None) -> None:
+        """Open the file for appending. Raises OSError."""
+        self._path = path
+        self._rotation = rotation
+        self._open()
+
+    def write(self, text: str) -> int:
+        data = text.encode("utf-8", "backslashreplace")
+        try:
+            self._begin_file_if_due(len(data))
+        except OSError:
+            pass  # Keep the old file for now; the next write retries opening a new one.
+        self._size += self._file.write(data)
+        return len(text)
+
+    def append(self, data: bytes) -> None:
+        """Write all of `data` to the current file, or raise OSError and write none of it."""
+        self._begin_file_if_due(len(data))
+        written = self._file.write(data)
+        if written < len(data):
+            self._file.truncate(self._file.tell() - written)
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        self._size += written
+
+    def flush(self) -> None:
+        """Do nothing, because writes are unbuffered."""
+
+    def close(self) -> None:
+        self._file.close()
+
+    def _begin_file_if_due(self, size: int) -> None:
+        """Open a new file if the current one was moved or cannot fit `size` more bytes."""
+        old, rotation = self._file, self._rotation
+        if self._has_moved():
+            self._open()
+            old.close()
+        elif rotation is not None and self._size + size > (rotation.maxsize or 100) << 20:
+            self._rotate(rotation)
+
+    def _open(self) -> None:
+        self._file = open(self._path, "ab", buffering=0)  # noqa: SIM115  (stays open)
+        found = os.fstat(self._file.fileno())
+        self._inode, self._size = found.st_ino, found.st_size
+
+    def _has_moved(self) -> bool:
+        """Return whether the path now refers to a different file, as after `logrotate`."""
+        try:
+            return os.stat(self._path).st_ino != self._inode
+        except OSError:
+            return True
+
+    def _rotate(self, rotation: Rotation) -> None:
+        now = datetime.now(None if rotation.localtime else UTC)
+        stamp = now.strftime("%Y-%m-%dT%H-%M-%S.%f")[:-3]
+        old = self._path.with_name(f"{self._path.stem}-{stamp}{self._path.suffix}")
+        self._path.rename(old)
+        full = self._file
+        self._open()
+        full.close()
+        # Use a thread, because compression takes seconds.
+        threading.Thread(target=self._clean, args=(rotation, old), daemon=True).start()
+
+    def _clean(self, rotation: Rotation, newest: Path) -> None:
+        # Imported lazily to speed up startup.
+        import gzip
+        import shutil
+
+        try:
+            if rotation.compress:
+                unfinished = newest.with_name(f"{newest.name}.tmp")
+                with open(newest, "rb") as source, gzip.open(unfinished, "wb") as target:
+                    shutil.copyfileobj(source, target)
+                unfinished.rename(newest.with_name(f"{newest.name}.gz"))
+                newest.unlink()
+            pattern = re.compile(
+                rf"{re.escape(self._path.stem)}-\d{{4}}-\d\d-\d\dT[\d.-]+"
+                rf"{re.escape(self._path.suffix)}(\.gz)?"
+            )
+            names = os.listdir(self._path.parent)
+            old = sorted(filter(pattern.fullmatch, names), reverse=True)
+            end = time.time() - rotation.maxage * _DAY_SECONDS
+            for count, name in enumerate(old, start=1):
+                path = self._path.with_name(name)
+                is_old = rotation.maxage and path.stat().st_mtime < end
+                if is_old or 0 < rotation.maxbackups < count:
+                    path.unlink()
+        except OSError as error:
+            logging.getLogger(logger_name(__name__)).warning(
+                "cannot remove old log files: %s", error
+            )
+
+
+class JournalHandler(LineHandler):
+    """Sends each record to the systemd journal, which adds its own timestamp."""
+
+    def __init__(self, path: str = JOURNAL_SOCKET) -> None:
+        """Connect to the journal. Raises OSError."""
+        super().__init__(sys.stderr)
+        if sys.platform == "win32":
+            raise FileNotFoundError(errno.ENOENT, "Windows has no journal", path)
+        self._socket: socket.socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        try:
+            self._socket.connect(path)
+        except OSError as error:
+            self._socket.close()
+            raise OSError(error.errno, error.strerror, path) from None
+
+    def write(self, line: str, level: int) -> None:
+        self.send(line.partition(" | ")[2], level)
+
+    def send(self, message: str, level: int) -> None:
+        """Send one message. Raises OSError."""
+        text = message.rstrip("\n").encode(errors="backslashreplace")
+        if len(text) > _MAX_JOURNAL_BYTES:
+            text = b"%b... (%d bytes)" % (text[:_MAX_JOURNAL_BYTES], len(text))
+        priority = next((candidate for candidate, lowest in _PRIORITIES if level >= lowest), 7)
+        name = Path(sys.argv[0]).name
+        head = b"PRIORITY=%d\nSYSLOG_IDENTIFIER=%b\n" % (priority, os.fsencode(name))
+        # Use the length-prefixed encoding, because the message may span several lines.
+        self._socket.send(head + b"MESSAGE\n%b%b\n" % (len(text).to_bytes(8, "little"), text))
+
+    def close(self) -> None:
+        self._socket.close()
+        super().close()

@@ -1,0 +1,25 @@
+"""Assembles, starts and stops one member. Begin with `member.py`.
+
+member.py            builds the components in order, and stops them
+bootstrap/           decides how the member starts: restart, bootstrap or join
+listeners.py         what each port serves
+pages.py             the table of public pages: health, metrics, debugging and the web UI
+initial_root.py      enables authentication in a new cluster
+known_users.py       whether a starting member can already check permissions
+repairing_member.py  restarts a member whose data turns out to be outdated
+"""
+
+from pyetcd.member.bootstrap import FIRST_TIME, first_entries
+from pyetcd.member.member import PRODUCTION, Die, Environment, Member, RunningMember, storage_of
+
+__all__ = [
+    "RunningMember",
+    "Environment",
+    "PRODUCTION",
+    "Die",
+    "storage_of",
+    # Programs written for earlier releases import these from here.
+    "Member",
+    "FIRST_TIME",
+    "first_entries",
+]

@@ -1,0 +1,51 @@
+"""Decides how a member starts (restart, new cluster or join) and under which identity.
+
+The entry point is `open_log`. It leaves the decision to `plan`, which writes nothing, so a start
+with invalid flags has no side effects.
+
+- `new_cluster.py` and `joining.py` check the flags of a first start against the running members.
+- `auto.py` starts a member that may have lost its data. `founding.py` decides whether it may
+  bootstrap a new cluster, and `set_aside.py` moves unusable files out of the way.
+- `succession.py` detects that another member or cluster has superseded a running member.
+- `discovery.py` and `srv.py` discover members that are not listed in the flags.
+- `force_new_cluster.py` removes all other members from a log and starts a new branch.
+- `branch_start.py` raises the revisions of a restored cluster at its first start.
+
+This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.server.cluster`).
+"""
+
+from pyetcd.backup.evidence import Comparison, NewestBackup, Survivor
+from pyetcd.member.bootstrap.founding import Backups, Hooks
+from pyetcd.member.bootstrap.open_log import first_entries, open_log
+from pyetcd.member.bootstrap.plan import Plan, Start, find_peer_urls, plan
+from pyetcd.member.bootstrap.remote import Network, real_network
+from pyetcd.member.bootstrap.startup_ports import WaitingPorts
+from pyetcd.member.bootstrap.succession_watch import SuccessionWatch
+from pyetcd.server.startup.data_dir import FIRST_TIME, Use, needs_conversion, used_as
+from pyetcd.server.startup.identity import BadIdentity, BootstrapError, ClusterFull, Identity
+
+__all__ = [
+    "open_log",
+    "first_entries",
+    "FIRST_TIME",
+    "plan",
+    "Plan",
+    "Start",
+    "Identity",
+    "find_peer_urls",
+    "Use",
+    "used_as",
+    "needs_conversion",
+    "BootstrapError",
+    "ClusterFull",
+    "BadIdentity",
+    "Network",
+    "real_network",
+    "WaitingPorts",
+    "Backups",
+    "NewestBackup",
+    "Comparison",
+    "Survivor",
+    "Hooks",
+    "SuccessionWatch",
+]

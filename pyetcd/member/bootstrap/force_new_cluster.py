@@ -1,0 +1,156 @@
+"""Implements `--force-new-cluster`, which removes all other members and starts a new branch.
+
+This recovers a cluster that has permanently lost its quorum. etcd drops the entries after the
+stored commit index. pyetcd keeps them because they may include acknowledged writes: its stored
+commit index can lag, since it is only persisted along with later entries.
+"""
+
+import logging
+from contextlib import aclosing
+
+import raft
+from pyetcd.backup.evidence import Comparison, Survivor
+from pyetcd.member.bootstrap.founding import Backups, Hooks
+from pyetcd.member.bootstrap.new_cluster import ASK_SECONDS
+from pyetcd.member.bootstrap.remote import Network, running_clusters
+from pyetcd.moved import logger_name
+from pyetcd.server import commands
+from pyetcd.server.apply import decode_head
+from pyetcd.server.branches.ancestry import FORCED, Ancestry, find_ancestry
+from pyetcd.server.branches.revision_floor import JUMPED, Bump, floor_at
+from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.startup.identity import BootstrapError, Identity
+
+log = logging.getLogger(logger_name(__name__))
+
+
+async def force_new_cluster(
+    disk: raft.DiskStorage,
+    recovered: raft.Recovered,
+    identity: Identity,
+    network: Network,
+    hooks: Hooks,
+    *,
+    bump: Bump,
+    was_outdated: bool,
+) -> None:
+    """Remove the other members and start a new branch, in the log and in `recovered`.
+
+    A sole member stays as it is, unless something shows that it has lost writes or `bump` asks for
+    its first jump to the floor. `was_outdated` says that the log was marked as an old copy. Raises
+    BootstrapError if another member is running, or if the log lacks this member.
+    """
+    alone = stand_alone(recovered, identity.member_id)
+    if alone is not None:
+        members = Membership(identity.cluster_id)
+        if recovered.snapshot is not None:
+            chunks = disk.read_snapshot(recovered.snapshot)
+            members = decode_head(next(chunks, b""), "the snapshot")
+        await require_stopped(recovered, members, identity.member_id, network)
+    last = recovered.entries[-1] if recovered.entries else recovered.snapshot
+    assert last is not None, "the log contains this member"
+    snapshot = recovered.snapshot
+    ancestry = None if snapshot is None else find_ancestry(disk.read_snapshot(snapshot))
+    backups = await _compare(hooks.backups, Survivor(identity.cluster_id, ancestry, last.index))
+    if backups.advice:
+        log.error("--force-new-cluster: %s", backups.advice)
+    has_lost_writes = was_outdated or backups.needs_branch or _is_unused_copy(ancestry, last.index)
+    awaits_floor = bump.asks_for_floor and (ancestry is None or ancestry.first_revision < JUMPED)
+    if alone is None and not has_lost_writes and not awaits_floor:
+        # Do not cancel every watch and drop the history just because the flag was left on.
+        log.warning(
+            "ignoring --force-new-cluster, because this is the only member and nothing shows that"
+            " it has lost writes; remove the flag, and if this is an old copy of the data, raise"
+            " its revision by restoring it with pyetcdctl snapshot restore"
+        )
+        return
+    entries = [] if alone is None else alone.entries
+    index, term = last.index + len(entries) + 1, recovered.hard_state.term + 1
+    now = hooks.wall_clock()
+    command = commands.RaiseRevisions(bump.above(backups.known), floor_at(now), now, term)
+    entries.append(
+        raft.Entry(index, term, raft.NORMAL, commands.encode(FORCED, command), last.time)
+    )
+    recovered.hard_state = raft.HardState(term, 0, index)
+    disk.write_blocking(raft.Write(recovered.hard_state, entries, None, []))
+    recovered.entries += entries
+
+
+def _is_unused_copy(ancestry: Ancestry | None, last_index: int) -> bool:
+    """Return whether the log was written by `pyetcdctl backup`, and has never been started."""
+    if ancestry is None or ancestry.is_move or ancestry.requested_bump is not None:
+        return False
+    return last_index == ancestry.raft_index
+
+
+async def _compare(backups: Backups | None, survivor: Survivor) -> Comparison:
+    if backups is not None:
+        try:
+            return await backups.compare(survivor)
+        except BootstrapError as error:
+            log.warning("cannot tell whether the backups are ahead of this member: %s", error)
+    return Comparison()
+
+
+def stand_alone(recovered: raft.Recovered, member_id: int) -> raft.Write | None:
+    """Return the write that removes all other members; None if there are none.
+
+    Raises BootstrapError if the log does not contain this member.
+    """
+    try:
+        others, write = raft.remove_others(recovered, member_id, _context_of)
+    except raft.InvalidRequest:
+        raise BootstrapError(
+            f"--force-new-cluster: member {member_id:x} is not in its own log, because it was"
+            " removed or has just joined; use the data directory of another member, or a backup"
+        ) from None
+    if write is not None:
+        log.warning(
+            "forcing restart of member %x at commit index %d, and removing members %s; writes that"
+            " only these members had are lost, including acknowledged ones",
+            member_id,
+            write.entries[-1].index,
+            " ".join(f"{other:x}" for other in others),
+        )
+    return write
+
+
+def _context_of(change: raft.Change) -> bytes:
+    """Encode a change as a command whose request ID, FORCED, marks a fork in the history."""
+    command = commands.RemoveMember if change.kind == raft.REMOVE else commands.PromoteMember
+    return commands.encode(FORCED, command(change.server_id))
+
+
+async def require_stopped(
+    recovered: raft.Recovered, snapshot: Membership, member_id: int, network: Network
+) -> None:
+    """Raise BootstrapError if another member of the cluster is running.
+
+    Such a member would conclude that it had been removed and shut down, even if it had newer data.
+    `snapshot` is the membership stored in the snapshot.
+    """
+    urls = {member.id: member.peer_urls for member in snapshot.in_order()}
+    for entry in recovered.entries:
+        data = raft.decode_change(entry.data).context if entry.kind == raft.CONFIG else entry.data
+        if data:  # A leader's no-op and the last step of a replacement carry no command.
+            match commands.decode(data).command:
+                case (
+                    commands.AddMember() | commands.AddLearner() | commands.UpdateMember() as change
+                ):
+                    urls[change.member_id] = change.peer_urls
+                case commands.RemoveMember(removed):
+                    urls.pop(removed, None)
+                case commands.ReplaceMember(member, replaced):
+                    urls[member] = urls.pop(replaced, ())
+                case _:
+                    pass
+    others = sorted(url for other in urls.keys() - {member_id} for url in urls[other])
+    running = running_clusters(others, network, timeout_seconds=ASK_SECONDS)
+    async with aclosing(running) as clusters:
+        async for cluster in clusters:
+            if any(listed.id == member_id and listed.client_urls for listed in cluster.members):
+                raise BootstrapError(
+                    "--force-new-cluster: another member of the cluster is running at one of these"
+                    f" URLs: {' '.join(others)}; stop it first, or start this member without the"
+                    " flag"
+                )

@@ -1,0 +1,154 @@
+"""Decides how a member starts, based on its flags, its log and the members already running."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from enum import Enum
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+
+from pyetcd.base.parsers.urls import Urls, UrlsMap, duplicate_url, format_urls_map, two_schemes
+from pyetcd.config import AUTO, Config
+from pyetcd.member.bootstrap.auto import AutoStart
+from pyetcd.member.bootstrap.founding import Hooks
+from pyetcd.member.bootstrap.joining import joining_identity
+from pyetcd.member.bootstrap.new_cluster import check_advertised, new_identity
+from pyetcd.member.bootstrap.remote import Network
+from pyetcd.member.bootstrap.srv import srv_cluster
+from pyetcd.server.cluster.membership import Member, Membership, MembershipError
+from pyetcd.server.startup.data_dir import find_other_log
+from pyetcd.server.startup.identity import BadIdentity, BootstrapError, Identity, ignored_flags
+
+if TYPE_CHECKING:
+    from pyetcd.member.bootstrap.discovery import Discovery
+
+# Creates a client for a discovery URL. The second argument is an HTTP proxy's URL, or "".
+DiscoveryMaker: TypeAlias = Callable[[str, str], "Discovery"]
+
+
+def _real_discovery(url: str, http_proxy: str) -> "Discovery":
+    # Imported lazily: its HTTP client is slow to load, and most starts don't need it.
+    from pyetcd.member.bootstrap.discovery import real_discovery
+
+    return real_discovery(url, http_proxy)
+
+
+class Start(Enum):
+    # All state is recovered from the existing log.
+    RESTART = "restart"
+    # A new cluster is bootstrapped, with `identity.members` as its initial members.
+    NEW = "new"
+    # The log is replicated from the other members, which are reached through `identity.members`.
+    JOIN = "join"
+
+
+class Plan(NamedTuple):
+    start: Start
+    identity: Identity
+    # Warnings to log about flags that are probably wrong.
+    warnings: tuple[str, ...] = ()
+
+
+async def plan(
+    config: Config,
+    stored_identity: bytes | None,
+    network: Network,
+    discovery: DiscoveryMaker = _real_discovery,
+    *,
+    hooks: Hooks | None = None,
+    unusable: Exception | None = None,
+) -> Plan:
+    """Decide how to start.
+
+    `stored_identity` is the log's metadata, or None if there is no usable log. If a log exists but
+    is unusable, `unusable` says why. Raises BootstrapError if the member cannot start. On the
+    subclass ClusterFull, the caller may start a proxy instead (see `--discovery-fallback`).
+    """
+    if stored_identity is not None:
+        identity = _decode(config, stored_identity)
+        return Plan(Start.RESTART, identity, tuple(ignored_flags(identity, config)))
+    warning = find_other_log(config)
+    config = replace(config, initial_cluster=await _find_members(config, network, discovery))
+    cluster, member = _initial_cluster(config)
+    hooks = hooks or Hooks()
+    if config.initial_cluster_state == AUTO:
+        await check_advertised(config, cluster, member, network)
+        identity = await AutoStart(config, cluster, member, network, hooks, unusable).find()
+    elif config.initial_cluster_state == "new":
+        identity = await new_identity(config, cluster, member, network, hooks.backups)
+    else:
+        identity = await joining_identity(config, cluster, member, network)
+    start = Start.JOIN if identity.joined else Start.NEW
+    return Plan(start, identity, (warning,) if warning and unusable is None else ())
+
+
+async def find_peer_urls(
+    config: Config,
+    network: Network,
+    discovery: DiscoveryMaker = _real_discovery,
+) -> Urls:
+    """Find the peer URLs that a proxy starts with. Raises BootstrapError if discovery fails."""
+    urls_map = config.initial_cluster
+    if config.discovery_url:
+        urls_map = await discovery(config.discovery_url, config.discovery_proxy).members()
+    elif config.discovery_srv:
+        urls_map = await srv_cluster(config, network, must_be_member=False)
+    return tuple(sorted(url for urls in urls_map.values() for url in urls))
+
+
+async def _find_members(config: Config, network: Network, discovery: DiscoveryMaker) -> UrlsMap:
+    """Return the initial members, from discovery if it is configured and from the flags if not."""
+    advertised = config.initial_advertise_peer_urls
+    if config.discovery_url:
+        token = discovery(config.discovery_url, config.discovery_proxy)
+        return await token.join(config.name, advertised, config.initial_cluster_token)
+    if config.discovery_v3 is not None:
+        # Imported lazily: its HTTP client is slow to load, and most starts don't need it.
+        from pyetcd.member.bootstrap import discovery_v3
+
+        return await discovery_v3.join(config.discovery_v3, config.name, advertised)
+    if config.discovery_srv:
+        return await srv_cluster(config, network)
+    return config.initial_cluster
+
+
+def _decode(config: Config, stored_identity: bytes) -> Identity:
+    try:
+        return Identity.decode(stored_identity)
+    except BadIdentity as error:
+        raise BootstrapError(
+            f"the log in {config.wal_dir} has no valid member identity ({error}); start the"
+            " release of pyetcd that wrote it, restore a backup, or use another --data-dir"
+        ) from None
+
+
+def _initial_cluster(config: Config) -> tuple[Membership, Member]:
+    """Return the initial cluster and this member. Raises BootstrapError on invalid flags."""
+    contradiction = two_schemes(config.listen_peer_urls, config.initial_advertise_peer_urls)
+    is_alone = len(config.initial_cluster) == 1
+    if contradiction and not is_alone and "initial-advertise-peer-urls" in config.explicit:
+        raise BootstrapError(
+            "--listen-peer-urls {} and --initial-advertise-peer-urls {} have the same address but"
+            " different schemes; use the same URL for both".format(*contradiction)
+        )
+    members = format_urls_map(config.initial_cluster)
+    if config.name not in config.initial_cluster:
+        example = format_urls_map({config.name: config.initial_advertise_peer_urls})
+        raise BootstrapError(
+            f'couldn\'t find local name "{config.name}" in the initial cluster configuration'
+            f" --initial-cluster {members}; set --name to one of its names, or add {example}"
+        )
+    duplicate = duplicate_url(config.initial_cluster)
+    if duplicate is not None:
+        raise BootstrapError(
+            f"initial cluster {members} has duplicate url {duplicate}; list each URL only once in"
+            " --initial-cluster"
+        )
+    try:
+        cluster = Membership.initial(config.initial_cluster, config.initial_cluster_token)
+    except MembershipError as error:
+        raise BootstrapError(
+            f"member exists with identical ID {error.member_id:x} in --initial-cluster {members};"
+            " change --initial-cluster"
+        ) from None
+    member = cluster.by_name(config.name)
+    assert member is not None, f"{config.name} is not in the cluster of {members}"
+    return cluster, member

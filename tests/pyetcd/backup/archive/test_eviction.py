@@ -1,0 +1,112 @@
+"""Which files a history gives up, and in which order, when its directory is short of space."""
+
+from collections.abc import Iterable
+from pathlib import Path
+
+import pytest
+
+from pyetcd.backup.archive.catalog import Backup, History, Listing
+from pyetcd.backup.archive.changes import Position
+from pyetcd.backup.archive.eviction import Inventory
+from pyetcd.config.backups import BackupConfig
+from tests.pyetcd.backup.archive.sample_backups import backup, changed
+from tests.pyetcd.backup.archive.simulated import Storage
+
+BLOCK, DAY = 4096, 86_400
+CONFIG = BackupConfig(Path(), 3600, 24, max_daily=7, changes_seconds=1)
+# B and C are the last backups of their days.
+TIMES = {"A": 100, "B": 200, "C": DAY, "D": 2 * DAY, "E": 2 * DAY + 100}
+LISTED_B = ((20, 30),)
+
+
+def history_of(*, kept_changes: tuple = (), keys_in_b: int = 100) -> History:
+    history = [
+        changed(
+            backup(time, keys_in_b if letter == "B" else 100)._replace(size=BLOCK),
+            position=Position(10 * number, 1),
+            has_changes=True,
+        )
+        for number, (letter, time) in enumerate(TIMES.items(), start=1)
+    ]
+    return [*history[:-1], changed(history[-1], kept_changes=kept_changes)]
+
+
+def change_files(backups: Iterable[Backup]) -> list[str]:
+    return [f"{saved.name.folder}/{number}" for saved in backups for number in (1, 2)]
+
+
+def store(history: History, orphans: Iterable[Backup] = ()) -> Storage:
+    """Return a location in which each file takes one block."""
+    files = [*(saved.name.file for saved in history), *change_files([*history, *orphans])]
+    storage = Storage()
+    storage.content = dict.fromkeys(files, bytes(BLOCK))
+    return storage
+
+
+def left_after_eviction(history: History, budget: int, limit: int, damaged: str = "") -> str:
+    """Return a capital for each remaining full backup, and a small letter for each change file."""
+    storage, letters = store(history), dict(zip(history, TIMES, strict=True))
+    inventory = Inventory(storage, Listing([history], {}), history, CONFIG, None)
+    inventory.evict(budget * BLOCK, limit * BLOCK, lambda saved: letters[saved] not in damaged)
+    assert inventory.total_bytes == len(storage.content) * BLOCK
+    words = (
+        letter * (saved.name.file in storage.content)
+        + letter.lower() * len(storage.files(saved.name.folder))
+        for saved, letter in letters.items()
+    )
+    return " ".join(filter(None, words))
+
+
+@pytest.mark.parametrize(
+    ("budget", "limit", "left"),
+    [
+        (15, 15, "Aaa Bbb Ccc Ddd Eee"),
+        (12, 15, "Bbb Ccc Ddd Eee"),
+        (10, 15, "B Ccc Ddd Eee"),
+        (5, 15, "B C Eee"),
+        (4, 15, "B C Eee"),
+        (3, 15, "C Eee"),
+        (3, 3, "Eee"),
+        (0, 0, "Eee"),
+    ],
+)
+def test_oldest_files_are_deleted_first_and_daily_backups_last(
+    budget: int, limit: int, left: str
+) -> None:
+    assert left_after_eviction(history_of(), budget, limit) == left
+
+
+@pytest.mark.parametrize(("damaged", "left"), [("E", "Ddd Eee"), ("ABCDE", "Aaa Bbb Ccc Ddd Eee")])
+def test_nothing_is_deleted_from_the_newest_intact_backup_onwards(damaged: str, left: str) -> None:
+    assert left_after_eviction(history_of(), 0, 0, damaged) == left
+
+
+def test_daily_backup_is_not_kept_without_the_changes_that_verification_expects() -> None:
+    assert left_after_eviction(history_of(kept_changes=LISTED_B), 5, 15) == "C Eee"
+
+
+@pytest.mark.parametrize(("kept_changes", "left"), [((), "B Eee"), (LISTED_B, "Bbb Eee")])
+def test_backup_before_a_mass_deletion_loses_only_changes_that_verification_does_not_expect(
+    kept_changes: tuple, left: str
+) -> None:
+    assert left_after_eviction(history_of(kept_changes=kept_changes, keys_in_b=200), 0, 0) == left
+
+
+@pytest.mark.parametrize(("other_ended_at", "is_own"), [(99, True), (100, False)])
+def test_changes_without_a_full_backup_are_deleted_only_if_no_other_cluster_can_own_them(
+    other_ended_at: int, is_own: bool
+) -> None:
+    history, failed, uploading = history_of(), backup(150), backup(3 * DAY)
+    kept = [backup(50), backup(150, cluster=2), uploading]
+    storage = store(history, [failed, *kept])
+    listing = Listing([[changed(backup(other_ended_at), generation=1)], history], {})
+    Inventory(storage, listing, history, CONFIG, None).evict(0, 0, lambda _: True)
+    expected = change_files([history[-1], *kept, *[failed] * (not is_own)])
+    assert set(storage.content) == {history[-1].name.file, *expected}
+
+
+def test_changes_are_cut_from_the_end_and_only_as_far_as_necessary() -> None:
+    history = history_of()
+    storage, newest = store(history), history[-1].name
+    Inventory(storage, Listing([history], {}), history, CONFIG, None).delete_changes(newest, BLOCK)
+    assert list(storage.files(newest.folder)) == ["1"]

@@ -1,0 +1,16 @@
+"""A few lives of a cluster; `make sim` runs others with fresh seeds."""
+
+import pytest
+
+from tests.pyetcd.backup.archive.life import Life, live
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+@pytest.mark.parametrize("rounds", [1, pytest.param(2, marks=pytest.mark.extended)])
+def test_backups_survive_every_lifecycle_event(rounds: int) -> None:
+    assert live(Life("years", seed=1, rounds=rounds)) == []
+
+
+def test_recoveries_with_clocks_that_are_ahead_never_reuse_a_revision() -> None:
+    assert live(Life("recoveries", seed=7, rounds=1)) == []

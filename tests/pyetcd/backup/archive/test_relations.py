@@ -1,0 +1,218 @@
+"""How the histories in a location relate to each other and to a member."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from pyetcd.backup.archive import latecomer, survivor
+from pyetcd.backup.archive.branches import Branches
+from pyetcd.backup.archive.catalog import Backup, Listing
+from pyetcd.backup.archive.changes import Changes, Position, encode, file_name
+from pyetcd.backup.archive.choice.ambiguity import AmbiguityCheck
+from pyetcd.backup.archive.choice.survey import (
+    Survey,
+    current_histories,
+    describe_copy,
+    describe_for_peers,
+)
+from pyetcd.backup.archive.full_backup import UNREADABLE, End
+from pyetcd.backup.archive.overview import describe_origin
+from pyetcd.backup.archive.recent_entries import RecentEntries
+from pyetcd.backup.evidence import Survivor
+from pyetcd.server import commands
+from pyetcd.server.branches.ancestry import Ancestry
+from pyetcd.v3.machine.commands import SetClock
+from raft import NORMAL, Entry
+from tests.pyetcd.backup.archive.sample_backups import backup, changed, recorded
+from tests.pyetcd.backup.archive.simulated import Storage
+
+FORCED = Ancestry(1, 50, 1, 0, first_revision=100)
+
+
+def listing_of(*backups: Backup) -> Listing:
+    """Return a listing with a history for each backup."""
+    return Listing([[saved] for saved in backups], {})
+
+
+def branches_of(*backups: Backup) -> Branches:
+    return Branches(Storage(), listing_of(*backups))
+
+
+def is_first_replaced(*backups: Backup) -> bool:
+    branches = branches_of(*backups)
+    return bool(Survey([branches]).successors(branches.listing.histories[0]))
+
+
+@pytest.mark.parametrize(
+    ("seen", "is_included"),
+    [
+        (End(1, 0, 7, 100), True),
+        (End(2, 0, 7, 100), False),
+        (End(1, 0, 6, 100), False),
+        (End(1, 0, 7, 99), False),
+        (End(1, UNREADABLE, 0, 100), True),
+    ],
+)
+def test_recorded_end_includes_a_history_that_has_not_advanced(seen: End, is_included) -> None:
+    assert seen.includes(End(1, 0, 7, 100)) == is_included
+
+
+@pytest.mark.parametrize("first_revision", [9, 10])
+def test_branch_replaces_only_histories_below_its_first_revision(first_revision: int) -> None:
+    old = recorded(backup(100, revision=9))
+    ancestry = Ancestry(1, 1, 1, 5, first_revision)
+    new = changed(recorded(backup(200, cluster=2), old), ancestry=ancestry)
+    assert is_first_replaced(old, new) == (first_revision > 9)
+
+
+@pytest.mark.parametrize("order", ["before", "beside", "after", "parent deleted"])
+def test_cluster_on_the_same_address_is_replaced_unless_it_ran_beside_the_parent(
+    order: str,
+) -> None:
+    stranger, parent = backup(100, cluster=9), backup(100)
+    stranger = recorded(stranger, *[parent] * (order == "after"))
+    parent = recorded(parent, *[stranger] * (order == "before"))
+    new = recorded(backup(200, cluster=2), stranger, parent, parent=1)
+    others = [parent] * (order != "parent deleted")
+    assert is_first_replaced(stranger, new, *others) == (order != "beside")
+
+
+@pytest.mark.parametrize(
+    ("cluster", "has_seen_it", "is_ignored"), [(1, False, True), (2, True, True), (2, False, False)]
+)
+def test_empty_cluster_is_ignored_only_if_it_took_the_place_of_another(
+    cluster: int, has_seen_it: bool, is_ignored: bool
+) -> None:
+    full = recorded(backup(100))
+    empty = recorded(backup(200, 0, cluster=cluster), *[full] * has_seen_it, generation=1)
+    current = current_histories(branches_of(full, empty), lambda history: history == [empty])
+    assert current == ([[full]] if is_ignored else [[full], [empty]])
+
+
+@pytest.mark.parametrize(
+    ("cluster", "raft_index", "revision", "ahead"),
+    [(1, 25, 12, 5), (1, 25, 9, 5), (2, 25, 12, 17), (1, 5, 9, 20), (1, 25, 4, 25)],
+    ids=["continued", "no writes since", "other cluster", "earlier entry", "lower revision"],
+)
+def test_each_shipped_entry_that_a_state_lacks_counts_as_a_revision(
+    cluster: int, raft_index: int, revision: int, ahead: int
+) -> None:
+    saved = changed(backup(100, revision=9), position=Position(10, 10), has_changes=True)
+    branches = branches_of(saved)
+    name = file_name([Entry(index, 1, NORMAL, b"", index) for index in (11, 30)])
+    branches.location.content[f"{saved.name.folder}/{name}"] = b""
+    assert branches.highest_revisions(0).revision == 29
+    assert branches.revisions_after(cluster, raft_index, revision) == ahead
+
+
+def test_copy_names_its_parent_even_if_the_location_never_held_it() -> None:
+    new = recorded(backup(100, cluster=2), parent=1)
+    assert describe_copy(branches_of(new), [new]).predecessors == (1,)
+
+
+def test_copy_tells_members_of_release_1_4_what_it_replaces() -> None:
+    old, stranger = recorded(backup(100)), recorded(backup(150, cluster=9, url="b"))
+    new = recorded(backup(200, cluster=2), old, stranger, parent=1)
+    copies = describe_for_peers(branches_of(old, stranger, new), [stranger].__eq__)
+    assert [(copy.is_empty, copy.replaces) for copy in copies] == [
+        (False, ()),
+        (True, ()),
+        (False, (old.name.file,)),
+    ]
+
+
+def test_clock_offset_is_read_from_the_changes_if_the_full_backup_precedes_it() -> None:
+    saved = changed(backup(100), has_changes=True)
+    entries = [Entry(2, 1, NORMAL, commands.encode(1, SetClock(1000, 0)), 30)]
+    branches = branches_of(saved)
+    content = b"".join(encode(Changes(Position(1, 1), 101.0, entries)))
+    branches.location.content[f"{saved.name.folder}/{file_name(entries)}"] = content
+    assert describe_copy(branches, [saved]).offsets == (970,)
+
+
+def test_origin_mentions_other_backups_only_if_there_were_any() -> None:
+    first = backup(100)
+    assert describe_origin([first]) == describe_origin([recorded(first)]) == ""
+    assert describe_origin([recorded(backup(200), first)]) == ", started beside other backups"
+
+
+def test_ambiguity_is_logged_once_each_time_it_arises(caplog: pytest.LogCaptureFixture) -> None:
+    own, other = backup(100), backup(100, cluster=2)
+    catalog = Mock(location=Storage())
+    check = AmbiguityCheck(catalog)
+    for is_shared, warnings in [(False, 0), (True, 1), (True, 1), (False, 1), (True, 2)]:
+        catalog.read.return_value = listing_of(own, *[other] * is_shared)
+        check.run(own.history_id)
+        assert (check.is_ambiguous, len(caplog.messages)) == (is_shared, warnings)
+    assert other.name.file in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("own", "ancestry", "revision", "is_continued"),
+    [
+        (None, None, 200, True),
+        (None, None, 201, False),
+        (FORCED, FORCED, 100, True),
+        (FORCED, FORCED, 99, False),
+        (FORCED, None, 100, False),
+        (FORCED._replace(raft_index=49), None, 100, True),
+    ],
+    ids=["same revision", "ahead", "own branch", "below the branch", "parent", "release 1.2"],
+)
+def test_member_continues_only_backups_of_its_own_branch(
+    own: Ancestry | None, ancestry: Ancestry | None, revision: int, is_continued: bool
+) -> None:
+    recent = RecentEntries(Mock(**{"applier.ancestry": own}), 1000)
+    recent.start = Position(50, 50)
+    saved = changed(backup(100, revision=revision), position=recent.start, ancestry=ancestry)
+    assert recent.own_history(listing_of(saved), Mock(revision=200)) == [saved] * is_continued
+
+
+@pytest.mark.parametrize(
+    ("cluster", "ancestry", "raft_index", "lead"),
+    [
+        (1, FORCED, 60, ""),
+        (1, FORCED, 61, "the log up to entry 61"),
+        (9, None, 61, ""),
+        (1, Ancestry(1, 40, 1, 0, first_revision=100), 60, ""),
+        (1, Ancestry(1, 55, 1, 0, first_revision=101), 60, "a later branch"),
+        (2, Ancestry(1, 55, 1, 9), 1, "cluster 2, which was restored from this one"),
+        (2, FORCED, 1, "cluster 2, which was restored from this one"),
+        (2, Ancestry(9, 55, 1, 9), 1, ""),
+    ],
+)
+def test_survivor_is_warned_only_of_backups_that_are_ahead_of_it(
+    cluster: int,
+    ancestry: Ancestry | None,
+    raft_index: int,
+    lead: str,
+) -> None:
+    saved = changed(backup(9, cluster=cluster), position=Position(raft_index, 1), ancestry=ancestry)
+    branches = Branches(Storage(), listing_of(saved))
+    advice = survivor.compare_with_log(branches, Survivor(1, FORCED, 60)).advice
+    assert f"which hold {lead}" in advice if lead else advice == ""
+
+
+def test_survivor_is_warned_of_a_successor_that_recorded_no_first_revision() -> None:
+    own = changed(recorded(backup(100)), ancestry=FORCED)
+    later = changed(recorded(backup(200), own, generation=1), ancestry=Ancestry(1, 55, 2, 9))
+    advice = survivor.compare_with_log(branches_of(own, later), Survivor(1, FORCED, 60)).advice
+    assert "a later branch, which began at revision 9" in advice
+    assert f"--from {later.name.file}" in advice
+
+
+@pytest.mark.parametrize(
+    ("started", "absent", "is_awaited"), [("ab", "x", True), ("ax", "b", False), ("a", "x", False)]
+)
+def test_running_cluster_awaits_a_member_only_if_it_has_a_quorum_without_it(
+    started: str, absent: str, is_awaited: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    members = [
+        SimpleNamespace(name=name, client_urls=("url",) if name in started else ())
+        for name in started + absent
+    ]
+    monkeypatch.setattr(latecomer, "newest_members", lambda *_: members)
+    listed = [branches_of(recorded(backup(100, cluster=2), parent=1))]
+    skipped = latecomer.find_awaiting(listed, (1, 1, 9), "x", lambda _: 2)
+    assert skipped == (0 if is_awaited else None)

@@ -1,0 +1,76 @@
+"""Which changes a member ships, and what it reports about them."""
+
+import pytest
+
+from tests.pyetcd.backup.archive.simulated import BackedUpCluster, restored_content
+
+COVERED = "changes_last_success_timestamp_seconds"
+
+
+@pytest.mark.slow
+def test_follower_reports_only_writes_that_were_shipped() -> None:
+    """It leaves the shipping to the leader, so it has applied more than the location holds."""
+    with BackedUpCluster(2) as cluster:
+        [follower] = cluster.followers
+        cluster.write(2)
+        worker = cluster.workers[cluster.leader][1]
+        for _ in range(2):
+            worker.seconds, began_at = 2, cluster.now
+            for _ in range(8):
+                shipped = cluster.storage.changes
+                cluster.write(0.2)
+                if cluster.storage.changes != shipped:
+                    began_at = cluster.now
+                assert cluster.metric(follower, COVERED) <= began_at
+            worker.seconds = 0.01
+            cluster.write(3)
+            assert cluster.metric(follower, COVERED) > began_at
+
+
+def test_follower_that_stops_does_not_leave_the_last_changes_to_the_leader() -> None:
+    with BackedUpCluster(2) as cluster:
+        cluster.write(2)
+        cluster.workers[cluster.leader][1].seconds = 60
+        cluster.write(0.4)
+        cluster.finish(cluster.followers[0])
+        cluster.run(0.3)
+        assert restored_content(cluster.storage.restore()) == cluster.content()
+
+
+@pytest.mark.slow
+def test_follower_that_stops_after_a_long_idle_time_ships_the_last_changes() -> None:
+    with BackedUpCluster(2, interval=4) as cluster:
+        [follower] = cluster.followers
+        cluster.write(1)
+        cluster.run(50)
+        cluster.workers[cluster.leader][1].seconds = 60
+        cluster.workers[follower][1].seconds = 0.2
+        cluster.write(0.2)
+        cluster.finish(follower)
+        cluster.run(2)
+        assert cluster.metric(follower, "failures_total") == 0
+        assert restored_content(cluster.storage.restore()) == cluster.content()
+
+
+def test_deleted_change_files_are_shipped_again() -> None:
+    with BackedUpCluster(1, interval=10**9) as cluster:
+        cluster.write(2)
+        for name in cluster.storage.changes:
+            cluster.storage.delete(name)
+        cluster.write(0.2)
+        cluster.run(2)
+        restored = cluster.storage.restore()
+        assert (restored_content(restored), restored.problems) == (cluster.content(), [])
+
+
+def test_changes_are_shipped_to_a_full_backup_while_it_is_being_uploaded() -> None:
+    """The buffer may have dropped them by the time that the upload ends."""
+    with BackedUpCluster(1, interval=5) as cluster:
+        saved = cluster.storage.backups
+        cluster.workers[cluster.leader][0].seconds = 1
+        while not cluster.leader.v3_state.store.reader_count:
+            cluster.run(0.1)
+        cluster.write(1.4)
+        assert cluster.storage.backups == saved
+        (*_, newest) = cluster.storage.folders("changes")
+        assert newest > saved[-1].name.stem

@@ -1,0 +1,263 @@
+"""A planned move proves that it has the old cluster's last write, refuses, or warns."""
+
+import asyncio
+import errno
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from pyetcd.backup.archive import schedule
+from pyetcd.backup.archive.directory import Directory
+from pyetcd.backup.archive.full_backup import capture_backup
+from pyetcd.backup.forecast import UNCHECKED_MOVE
+from pyetcd.backup.reading import read
+from pyetcd.protocol.messages.rpc import PutRequest
+from scripts.sim.machine import Machine
+from tests.pyetcd.backup.archive.machines import (
+    BackedUpSite,
+    Outcome,
+    content_of,
+    stop,
+    without_threads,
+)
+from tests.support.virtual_time import virtual
+
+pytestmark = pytest.mark.slow
+
+UNPROVEN = "cannot prove that"
+
+
+@pytest.fixture(autouse=True)
+def _virtual_backups() -> Iterator[None]:
+    with without_threads():
+        yield
+
+
+class Site(BackedUpSite):
+    def __init__(self, root: Path, size: int, *, is_shared: bool = True, seed: int = 0) -> None:
+        super().__init__(root, size, seed=seed)
+        self.target = root / "moved"
+        self.locations = {
+            machine: self.location / ("" if is_shared else machine.name)
+            for machine in self.machines
+        }
+        self.keys: set[bytes] = set()
+
+    @property
+    def followers(self) -> list[Machine]:
+        return [machine for machine in self.machines if machine is not self.leader]
+
+    async def run(self, *flags: str) -> None:
+        """Start all members, and back up one write."""
+        for machine, location in self.locations.items():
+            location.mkdir(exist_ok=True)
+            machine.flags = [*self.flags, f"--backup-dir={location}", *flags]
+            machine.start()
+        await self.until(lambda: all(machine.is_voter for machine in self.machines))
+        await self.write()
+        await asyncio.sleep(6)
+
+    async def write(self) -> None:
+        self.keys.add(key := b"%d" % len(self.keys))
+        await self.propose(PutRequest(key, b"value"))
+
+    def try_move(self, *sources: object) -> Outcome:
+        shutil.rmtree(self.target, ignore_errors=True)
+        flags = "--bump-revision=0", "--data-dir", self.target
+        return self.ctl("snapshot", "restore", *sources or self.locations.values(), *flags)
+
+    def assert_moves(self, *sources: object, warning: str = "") -> None:
+        status, _, errors = self.try_move(*sources)
+        assert status == 0, errors
+        assert warning in errors
+        assert (UNPROVEN in errors) == (UNCHECKED_MOVE in errors) == bool(warning), errors
+        assert content_of(read(self.target)[2]).keys() == self.keys
+
+    def assert_refuses(self, reason: str, *sources: object) -> None:
+        status, _, errors = self.try_move(*sources)
+        assert status == 1
+        assert reason in errors
+        assert "data directories" in errors
+        assert not self.target.exists()
+
+
+def full_disk() -> patch:
+    return patch("shutil.disk_usage", return_value=shutil.disk_usage("/")._replace(free=0))
+
+
+def earlier_release() -> patch:
+    def capture(*arguments: Any) -> object:
+        *state, summary = arguments
+        return capture_backup(*state, summary._replace(has_markers=False))
+
+    return patch.multiple(schedule, save_marker=lambda *_: True, capture_backup=capture)
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.parametrize("order", ["together", "leader first", "leader last"])
+@virtual
+async def test_cleanly_stopped_cluster_is_moved(
+    tmp_path: Path, order: str, is_shared: bool
+) -> None:
+    async with Site(tmp_path, 3, is_shared=is_shared) as site:
+        await site.run()
+        await site.write()
+        machines = [site.leader, *site.followers][:: -1 if order == "leader last" else 1]
+        if order == "together":
+            await asyncio.gather(*map(stop, machines))
+        else:
+            for machine in machines:
+                await stop(machine)
+        site.assert_moves()
+
+
+@virtual
+async def test_move_is_refused_until_the_changes_fit_on_the_disk(tmp_path: Path) -> None:
+    async with Site(tmp_path, 1) as site:
+        await site.run()
+        with full_disk():
+            await site.write()
+            await stop(*site.machines)
+        site.assert_refuses("m0 stopped at log entry")
+        site.assert_moves(site.machines[0].directory)
+        await site.run()
+        await stop(*site.machines)
+        site.assert_moves()
+
+
+@virtual
+async def test_move_is_refused_if_the_cluster_never_saved_a_backup(tmp_path: Path) -> None:
+    async with Site(tmp_path, 1) as site:
+        with full_disk():
+            await site.run()
+            await stop(*site.machines)
+        site.assert_refuses("no backups")
+        assert not any(site.location.iterdir())
+        await site.run()
+        await stop(*site.machines)
+        await site.lose_all_disks()
+        assert site.restore("--bump-revision=0")[0].status == 0
+        with full_disk():
+            await site.run()
+            await stop(*site.machines)
+        site.assert_refuses("ran later, but saved no backup")
+
+
+@virtual
+async def test_member_that_stopped_early_proves_nothing(tmp_path: Path) -> None:
+    async with Site(tmp_path, 3, is_shared=False) as site:
+        await site.run()
+        leader, (early, late) = site.leader, site.followers
+        await stop(early)
+        await site.write()
+        await asyncio.sleep(1)
+        site.assert_refuses("is still running")
+        assert "still running" in site.try_move(leader.directory).err
+        site.assert_refuses("a quorum", early.directory, leader.directory)
+        await stop(late)
+        await stop(leader)
+        site.assert_refuses("has not recorded its last stop", site.locations[early])
+        site.assert_moves(site.locations[early], site.locations[late])
+        assert "Warning: cannot prove" in site.try_move(early.directory).err
+        site.assert_moves(early.directory, late.directory)
+        twin = shutil.copytree(early.directory, tmp_path / "twin")
+        site.assert_refuses("a quorum", early.directory, twin)
+
+
+@pytest.mark.parametrize("killed", [1, 2])
+@virtual
+async def test_a_quorum_must_stop_cleanly(tmp_path: Path, killed: int) -> None:
+    async with Site(tmp_path, 3) as site:
+        await site.run()
+        machines = [*site.followers, site.leader]
+        for machine in machines[:killed]:
+            await machine.kill()
+        for machine in machines[killed:]:
+            await stop(machine)
+        if killed == 1:
+            site.assert_moves()
+        else:
+            site.assert_refuses("could not record a clean stop")
+        site.assert_moves(*(machine.directory for machine in machines))
+
+
+@virtual
+async def test_restart_revokes_the_record_of_a_stop_even_in_a_merged_copy(tmp_path: Path) -> None:
+    async with Site(tmp_path, 1) as site:
+        await site.run()
+        await stop(*site.machines)
+        copy = shutil.copytree(site.location, tmp_path / "copy")
+        site.step_clocks(-1000)
+        with full_disk():
+            await site.run()
+        await site.machines[0].kill()
+        site.assert_refuses("could not record a clean stop")
+        site.assert_refuses("could not record a clean stop", copy, site.location)
+        shutil.copytree(site.location, copy, dirs_exist_ok=True)
+        site.assert_refuses("could not record a clean stop", copy)
+        await site.run()
+        await stop(*site.machines)
+        assert len([*site.location.glob("markers/*")]) == 1
+        site.assert_moves(shutil.copytree(site.location, copy, dirs_exist_ok=True))
+
+
+@virtual
+async def test_restart_revokes_the_record_of_a_stop_even_if_no_file_can_be_created(
+    tmp_path: Path,
+) -> None:
+    async with Site(tmp_path, 1) as site:
+        await site.run()
+        await stop(*site.machines)
+        with patch.object(Directory, "upload", side_effect=OSError(errno.ENOSPC, "No space")):
+            await site.run()
+            await stop(*site.machines)
+        site.assert_refuses("has not recorded its last stop")
+
+
+@virtual
+async def test_move_is_refused_for_an_earlier_time_or_without_continuous_backup(
+    tmp_path: Path,
+) -> None:
+    async with Site(tmp_path, 1) as site:
+        await site.run()
+        earlier = int(site.now) - 2
+        await site.write()
+        await stop(*site.machines)
+        site.assert_refuses("the restore ends at", site.location, f"--at=@{earlier}")
+        await site.run("--backup-changes-interval=0")
+        await stop(*site.machines)
+        site.assert_refuses("the restore ends at")
+
+
+@pytest.mark.parametrize("was_upgraded", [False, True])
+@virtual
+async def test_backups_of_an_earlier_release_are_moved_with_a_warning(
+    tmp_path: Path, was_upgraded: bool
+) -> None:
+    async with Site(tmp_path, 1) as site:
+        if was_upgraded:
+            await site.run()
+            await stop(*site.machines)
+        with earlier_release():
+            await site.run()
+            await stop(*site.machines)
+        site.assert_moves(warning="an earlier release saved them")
+        with full_disk():
+            await site.run()
+            await stop(*site.machines)
+        site.assert_refuses("m0 stopped at log entry")
+
+
+@virtual
+async def test_stops_before_a_rollback_do_not_count_towards_the_quorum(tmp_path: Path) -> None:
+    async with Site(tmp_path, 3) as site:
+        await site.run()
+        await asyncio.gather(*map(stop, site.machines))
+        with earlier_release():
+            await site.run()
+        await stop(site.followers[0])
+        site.assert_refuses("has not recorded its last stop")

@@ -1,0 +1,334 @@
+"""Which certificates are rejected as the CRL file changes, breaks or goes back in time."""
+
+import json
+import logging
+import os
+import ssl
+import time
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from pyetcd.base.certificates.contexts import TlsError
+from pyetcd.base.certificates.files import TlsFiles
+from pyetcd.base.certificates.tls import Certificates
+from pyetcd.client.v2 import tls_context
+from pyetcd.monitoring.certificates import certificate_metrics
+from pyetcd.testing.certificates import Authority
+from tests.pyetcd.base.certificates.helpers import (
+    crl,
+    handshake,
+    install,
+    read_certificate,
+    server_of,
+)
+from tests.support.virtual_time import virtual
+
+
+class Port:
+    """A port whose CRL revokes the certificate `lost`, but not `good`."""
+
+    def __init__(self, directory: Path) -> None:
+        self.ca = Authority(directory)
+        self.issuer = read_certificate(self.ca.path).subject
+        self.pairs = {name: self.ca.issue(name) for name in ("lost", "good")}
+        self.lost, self.good = (pair[0] for pair in self.pairs.values())
+        self.path = directory / "crl"
+        self.current = crl(self.lost, day=5, number=5, issuer=self.issuer)
+        self.path.write_bytes(self.current)
+        self.files = TlsFiles(
+            *self.ca.issue("member"), trusted_ca_file=self.ca.path, crl_file=str(self.path)
+        )
+        self.certificates = Certificates(self.files, directory)
+
+    def restart(self) -> None:
+        self.certificates.revocations.save()
+        self.certificates.revocations._saving.join()
+        self.certificates = Certificates(self.files, self.path.parent)
+
+    def change(self, content: bytes | None) -> None:
+        if content is None:
+            self.path.unlink()
+        else:
+            install(self.path, content)
+        self.certificates.renew()
+
+    def rejected(self) -> set[str]:
+        names = set()
+        for name, (cert, key) in self.pairs.items():
+            client = tls_context(ca_file=self.ca.path, cert_file=cert, key_file=key)
+            try:
+                handshake(server_of(self.certificates), client)
+            except ssl.SSLError as error:
+                if f"{read_certificate(cert).serial_number:x} is revoked" not in str(error):
+                    raise
+                names.add(name)
+        return names
+
+
+@pytest.fixture
+def port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Port:
+    # A busy machine may need more than a second to save the revocations.
+    monkeypatch.setattr("pyetcd.base.certificates.revocation._STOP_SECONDS", 30)
+    return Port(tmp_path)
+
+
+def test_lists_in_der_and_several_lists_in_pem_apply_although_expired(port: Port) -> None:
+    assert port.rejected() == {"lost"}
+    port.change(crl(port.good, day=6, issuer=port.issuer, encoding=Encoding.DER))
+    assert port.rejected() == {"good"}
+    port.change(crl() + crl(port.lost) + crl(port.good, day=7, issuer=port.issuer))
+    assert port.rejected() == {"lost", "good"}
+
+
+@pytest.mark.parametrize(
+    "fault", ["missing", "empty", "cut", "cut between lists", "older", "same age"]
+)
+def test_faulty_file_neither_locks_out_nor_lets_in_even_after_a_restart(
+    port: Port, fault: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    contents = {
+        "missing": None,
+        "empty": b"",
+        "cut": port.current[:-40],
+        "cut between lists": crl(day=9),
+        "older": crl(day=5, number=4, issuer=port.issuer),
+        "same age": crl(day=5, number=5, issuer=port.issuer),
+    }
+    port.change(contents[fault])
+    port.certificates.renew()
+    assert caplog.text.count(f"--client-crl-file {port.path}: ") == 1
+    for _ in range(2):
+        assert port.rejected() == {"lost"}
+        assert port.certificates.revocations.problem
+        port.restart()
+    port.change(crl(port.lost, port.good, day=6, issuer=port.issuer))
+    assert port.rejected() == {"lost", "good"}
+    assert not port.certificates.revocations.problem
+
+
+@virtual
+async def test_first_list_is_durable_once_the_port_has_stopped(
+    port: Port, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    saved, flushes = port.path.parent / "revoked-clients.json", []
+
+    def flush_slowly(_: object) -> None:
+        time.sleep(0.02)
+        flushes.append("renamed" if saved.exists() else "written")
+
+    for name in ("flush_file", "flush_directory"):
+        monkeypatch.setattr(f"pyetcd.base.certificates.revocation.{name}", flush_slowly)
+    port.certificates.start()
+    port.certificates.stop()
+    assert flushes == ["written", "renamed"]
+    port.path.write_bytes(crl(day=1, issuer=port.issuer))
+    port.certificates = Certificates(port.files, port.path.parent)
+    assert port.rejected() == {"lost"}
+
+
+def test_unreadable_file_is_retried_although_it_looks_unchanged(
+    port: Port, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Correcting a file's permissions changes neither its size nor its modification time."""
+    caplog.set_level(logging.INFO)
+    newer = crl(port.lost, port.good, day=6, issuer=port.issuer)
+    port.change(bytes(len(newer)))
+    before = port.path.stat()
+    port.path.write_bytes(newer)
+    os.utime(port.path, ns=(before.st_atime_ns, before.st_mtime_ns))
+    for _ in range(2):
+        port.certificates.renew()
+    assert port.rejected() == {"lost", "good"}
+    assert caplog.text.count("loaded the CRL") == 1
+
+
+def test_checksum_in_the_metrics_identifies_the_revoked_certificates(port: Port) -> None:
+    checksums = []
+    for day, revoked in enumerate((port.lost, port.good, port.lost), 6):
+        port.change(crl(revoked, day=day, issuer=port.issuer))
+        _, metric, _ = certificate_metrics(port.certificates)
+        checksums += [checksum for (_, checksum), _ in metric.rows]
+    assert checksums[0] == checksums[2] != checksums[1]
+
+
+def test_reloaded_list_is_saved_for_the_next_start(port: Port) -> None:
+    port.change(crl(port.lost, port.good, day=6, issuer=port.issuer))
+    port.certificates.stop()
+    port.path.write_bytes(port.current)
+    port.certificates = Certificates(port.files, port.path.parent)
+    assert port.rejected() == {"lost", "good"}
+
+
+def test_older_list_can_still_add_revocations(port: Port) -> None:
+    port.change(crl(port.good, day=1, issuer=port.issuer))
+    assert port.rejected() == {"lost", "good"}
+
+
+def test_older_lists_cannot_lift_a_revocation_in_two_steps(port: Port) -> None:
+    port.change(crl(port.lost, day=1, issuer=port.issuer))
+    port.change(crl(day=2, issuer=port.issuer))
+    assert port.rejected() == {"lost"}
+
+
+def test_newer_list_lifts_a_revocation_with_a_warning(
+    port: Port, caplog: pytest.LogCaptureFixture
+) -> None:
+    port.change(crl(day=5, number=6, issuer=port.issuer))
+    assert (
+        f"no longer revokes certificate {read_certificate(port.lost).serial_number:x}"
+        in caplog.text
+    )
+    port.restart()
+    assert port.rejected() == set()
+
+
+def scope(url: str = "", reason: x509.ReasonFlags | None = None, **limits: bool):
+    """Return an issuing distribution point, which limits what a list covers."""
+    flags = ("only_contains_user_certs", "only_contains_ca_certs", "only_contains_attribute_certs")
+    return x509.IssuingDistributionPoint(
+        full_name=[*map(x509.UniformResourceIdentifier, url.split())] or None,
+        relative_name=None,
+        only_some_reasons=None if reason is None else frozenset([reason]),
+        **dict.fromkeys((*flags, "indirect_crl"), False) | limits,
+    )
+
+
+UNKNOWN = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.9999.1"), b"\x05\x00")
+MALFORMED = x509.UnrecognizedExtension(x509.CRLEntryExtensionOID.CRL_REASON, b"\x05\x00")
+SCOPES = {
+    "partition": scope("http://ca/1.crl"),
+    "reason": scope(reason=x509.ReasonFlags.certificate_hold),
+    "users": scope(only_contains_user_certs=True),
+    "CAs": scope(only_contains_ca_certs=True),
+    "attributes": scope(only_contains_attribute_certs=True),
+    "indirect": scope(indirect_crl=True),
+}
+PARTIAL = {name: {"extension": extension} for name, extension in SCOPES.items()} | {
+    "delta": {"extension": x509.DeltaCRLIndicator(5)},
+    "delta that is not critical": {"extension": x509.DeltaCRLIndicator(5), "critical": False},
+    "unknown extension": {"extension": UNKNOWN},
+    "unknown extension of an entry": {"entry_extension": UNKNOWN},
+    "malformed extension of an entry": {"entry_extension": MALFORMED},
+}
+
+
+@pytest.mark.parametrize("options", PARTIAL.values(), ids=PARTIAL)
+def test_partial_list_adds_revocations_but_lifts_none(port: Port, options: dict) -> None:
+    port.change(crl(port.good, day=6, issuer=port.issuer, **options))
+    port.restart()
+    assert port.rejected() == {"lost", "good"}
+    assert port.certificates.revocations.problem
+    port.change(crl(port.good, day=7, issuer=port.issuer))
+    assert port.rejected() == {"good"}
+    assert not port.certificates.revocations.problem
+
+
+def test_unknown_extensions_that_are_not_critical_are_ignored(port: Port) -> None:
+    options = {"extension": UNKNOWN, "entry_extension": UNKNOWN, "critical": False}
+    port.change(crl(port.good, day=6, issuer=port.issuer, **options))
+    assert port.rejected() == {"good"}
+
+
+def test_revocation_in_a_delta_outlasts_its_base(port: Port) -> None:
+    delta = crl(port.good, day=6, issuer=port.issuer, extension=x509.DeltaCRLIndicator(5))
+    for content in (port.current + delta, port.current):
+        port.change(content)
+        assert port.rejected() == {"lost", "good"}
+    port.change(crl(day=7, issuer=port.issuer))
+    assert port.rejected() == set()
+
+
+@pytest.mark.parametrize("extension", SCOPES.values(), ids=SCOPES)
+def test_only_a_list_of_the_same_scope_lifts_a_revocation(port: Port, extension) -> None:
+    port.change(crl(port.lost, day=6, issuer=port.issuer, extension=extension))
+    others = [None, scope("http://ca/2.crl"), scope(reason=x509.ReasonFlags.superseded)]
+    others += [other for other in SCOPES.values() if other is not extension]
+    port.change(b"".join(crl(day=7, issuer=port.issuer, extension=other) for other in others))
+    port.restart()
+    assert port.rejected() == {"lost"}
+    port.change(crl(day=7, issuer=port.issuer, extension=extension))
+    assert port.rejected() == set()
+
+
+def test_revocations_that_were_saved_without_a_scope_take_that_of_their_list(port: Port) -> None:
+    options = {"issuer": port.issuer, "extension": SCOPES["partition"]}
+    port.change(crl(port.lost, day=6, **options))
+    port.certificates.stop()
+    saved = port.path.parent / "revoked-clients.json"
+    (entry,) = json.loads(saved.read_text())
+    saved.write_text(json.dumps([{name: entry[name] for name in ("issuer", "version", "serials")}]))
+    port.certificates = Certificates(port.files, port.path.parent)
+    port.change(crl(day=7, **options))
+    assert port.rejected() == set()
+
+
+def test_revocations_of_an_indirect_list_stay_while_their_ca_is_used(port: Port) -> None:
+    """The first entry's certificate issuer applies to the following entries too."""
+    owner = x509.CertificateIssuer([x509.DirectoryName(port.issuer)])
+    indirect = crl(port.lost, port.good, extension=SCOPES["indirect"], entry_extension=owner)
+    port.change(indirect + crl(day=6, issuer=port.issuer))
+    port.change(crl(day=7, issuer=port.issuer))
+    port.restart()
+    assert port.rejected() == {"lost", "good"}
+    port.change(crl(day=1, extension=SCOPES["indirect"]))
+    assert port.rejected() == set()
+
+
+@pytest.mark.parametrize("is_retired", [False, True])
+def test_list_for_a_new_key_of_the_ca_lifts_nothing_while_the_old_key_is_used(
+    port: Port, tmp_path: Path, is_retired: bool
+) -> None:
+    old = x509.AuthorityKeyIdentifier.from_issuer_public_key(
+        read_certificate(port.ca.path).public_key()
+    )
+    new = x509.AuthorityKeyIdentifier(b"new", None, None)
+    options = {"issuer": port.issuer, "critical": False}
+    port.change(crl(port.lost, day=6, extension=old, **options))
+    port.restart()
+    port.change(crl(day=7, extension=new, **options))
+    assert port.rejected() == {"lost"}
+    if is_retired:
+        Authority(tmp_path).issue("member")
+        port.certificates.renew()
+    else:
+        port.change(crl(day=7, extension=old, **options))
+    assert not port.certificates.revocations.serials
+
+
+def test_list_of_another_ca_with_the_same_serial_number_lifts_nothing(port: Port) -> None:
+    port.change(port.current + crl(port.lost, day=6))
+    port.change(crl(day=7))
+    assert port.rejected() == {"lost"}
+
+
+def test_revocations_are_forgotten_together_with_their_ca(port: Port, tmp_path: Path) -> None:
+    port.change(crl())
+    assert port.certificates.revocations.problem
+    Authority(tmp_path).issue("member")
+    port.certificates.renew()
+    assert not port.certificates.revocations.problem
+    assert not port.certificates.revocations.serials
+
+
+@pytest.mark.parametrize("saved", [None, b"[{}]"])
+def test_port_does_not_start_without_knowing_what_is_revoked(
+    port: Port, saved: bytes | None
+) -> None:
+    port.path.write_bytes(port.current[:-40])
+    if saved:
+        (port.path.parent / "revoked-clients.json").write_bytes(saved)
+    with pytest.raises(TlsError, match=f"--client-crl-file {port.path}: not a certificate revo"):
+        Certificates(port.files, port.path.parent)
+
+
+def test_crl_and_certificate_do_not_hold_each_other_up(port: Port) -> None:
+    before = port.certificates.client()
+    port.ca.issue("member")
+    port.change(b"")
+    assert port.certificates.client() is not before
+    install(port.files.key_file, b"")
+    port.change(crl(port.lost, port.good, day=6, issuer=port.issuer))
+    assert port.rejected() == {"lost", "good"}

@@ -1,0 +1,146 @@
+"""Tests of the files, the journal and the JSON of the log."""
+
+import gzip
+import json
+import logging
+import socket
+import sys
+import threading
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from pyetcd.base.system.log_outputs import JournalHandler, LogFile, Rotation, open_outputs
+
+
+def record(text: str = "text", level: int = logging.WARNING, **fields: object) -> logging.LogRecord:
+    """Return a record of the package `etcdserver`."""
+    made = logging.LogRecord("pyetcd.server.apply", level, "apply.py", 12, text, (), None)
+    made.created = 1_000_000_000.25
+    made.fields = fields
+    return made
+
+
+def test_each_output_gets_all_lines(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    path = tmp_path / "etcd.log"
+    path.write_text("old\n")
+    for handler in open_outputs(("stdout", str(path))):
+        with closing(handler):
+            handler.emit(record(error="E"))
+    line = capsys.readouterr().out
+    assert line.endswith(' W | etcdserver: text {"error":"E"}\n')
+    assert path.read_text() == f"old\n{line}"
+
+
+def test_json_field_names_match_etcd(tmp_path: Path) -> None:
+    (handler,) = open_outputs((str(tmp_path / "log"),), as_json=True)
+    handler.emit(record('a "b"\n', error="E"))
+    try:
+        raise ValueError("bad")
+    except ValueError:
+        with_error = record(level=logging.CRITICAL)
+        with_error.exc_info = sys.exc_info()
+        handler.emit(with_error)
+    handler.close()
+    first, second = map(json.loads, (tmp_path / "log").read_text().splitlines())
+    assert first == {
+        "level": "warn",
+        "ts": "2001-09-09T01:46:40.250000Z",
+        "caller": "etcdserver/apply.py:12",
+        "msg": 'a "b"\n',
+        "error": "E",
+    }
+    assert second["level"] == "fatal"
+    assert second["stacktrace"].endswith("ValueError: bad")
+
+
+def test_moved_file_is_recreated(tmp_path: Path) -> None:
+    """As `logrotate` does it."""
+    path = tmp_path / "log"
+    file = LogFile(path)
+    file.write("a\n")
+    path.rename(tmp_path / "log.1")
+    file.write("b\n")
+    assert ((tmp_path / "log.1").read_text(), path.read_text()) == ("a\n", "b\n")
+    file.close()
+
+
+def test_lines_are_kept_while_no_file_can_be_created(tmp_path: Path) -> None:
+    directory, moved = tmp_path / "logs", tmp_path / "moved"
+    directory.mkdir()
+    with closing(LogFile(directory / "log")) as file:
+        file.write("a")
+        directory.rename(moved)
+        file.write("b")
+        assert (moved / "log").read_text() == "ab"
+        directory.mkdir()
+        file.write("c")
+        assert (directory / "log").read_text() == "c"
+
+
+def test_logging_continues_while_a_full_file_cannot_be_rotated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object) -> None:
+        raise PermissionError
+
+    monkeypatch.setattr(Path, "rename", refuse)
+    with closing(LogFile(tmp_path / "log", Rotation(maxsize=1))) as file:
+        file.write("a" * (1 << 20))
+        file.write("b")
+    assert (tmp_path / "log").stat().st_size == (1 << 20) + 1
+
+
+@pytest.mark.parametrize("compress", [False, True])
+def test_full_file_is_rotated_and_the_oldest_is_deleted(
+    tmp_path: Path, compress: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    oldest, other = tmp_path / "etcd-2001-01-01T00-00-00.000.log", tmp_path / "etcd-other.log"
+    oldest.touch()
+    other.touch()
+    path = tmp_path / "etcd.log"
+    threads: list[threading.Thread] = []
+    monkeypatch.setattr(threading.Thread, "start", lambda thread: threads.append(thread))
+    file = LogFile(path, Rotation(maxsize=1, maxbackups=1, compress=compress))
+    file.write("a" * (1 << 20))
+    assert not threads
+    file.write("b")
+    threads[0].run()
+    file.close()
+    assert path.read_text() == "b"
+    assert not oldest.exists()
+    assert other.exists()
+    (old,) = set(tmp_path.iterdir()) - {path, other}
+    content = gzip.decompress(old.read_bytes()) if compress else old.read_bytes()
+    assert content == b"a" * (1 << 20)
+
+
+def test_journal_gets_priority_and_text(tmp_path: Path) -> None:
+    path = str(tmp_path / "socket")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journal:
+        journal.bind(path)
+        with closing(JournalHandler(path)) as handler:
+            broken = record("%d")
+            broken.args = ("no number",)
+            handler.emit(broken)  # reaches neither the journal nor the caller
+            handler.emit(record())
+        fields = journal.recv(1000)
+    assert fields.startswith(b"PRIORITY=4\nSYSLOG_IDENTIFIER=")
+    text = b"etcdserver: text"
+    assert fields.endswith(b"MESSAGE\n" + len(text).to_bytes(8, "little") + text + b"\n")
+
+
+def test_long_line_is_truncated_for_the_journal(tmp_path: Path) -> None:
+    path = str(tmp_path / "socket")
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journal:
+        journal.bind(path)
+        with closing(JournalHandler(path)) as handler:
+            handler.emit(record("x" * 300_000))
+        assert journal.recv(1 << 20).endswith(b"xxx... (300012 bytes)\n")
+
+
+def test_missing_journal_is_reported(tmp_path: Path) -> None:
+    with pytest.raises(FileNotFoundError) as error:
+        JournalHandler(str(tmp_path / "none"))
+    assert error.value.filename == str(tmp_path / "none")

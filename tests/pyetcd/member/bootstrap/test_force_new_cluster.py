@@ -1,0 +1,133 @@
+"""Tests of the log entries that remove all other members."""
+
+import pytest
+
+from pyetcd.member.bootstrap import BootstrapError
+from pyetcd.member.bootstrap.force_new_cluster import require_stopped, stand_alone
+from pyetcd.server.branches.ancestry import FORCED
+from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.commands import (
+    AddLearner,
+    AddMember,
+    PromoteMember,
+    RemoveMember,
+    ReplaceMember,
+    UpdateMember,
+    config_change,
+    encode,
+)
+from raft import (
+    ADD_VOTER,
+    CONFIG,
+    NOOP,
+    NORMAL,
+    REMOVE,
+    ConfigChange,
+    Configuration,
+    Entry,
+    HardState,
+    Recovered,
+    SnapshotMeta,
+    decode_change,
+    encode_change,
+)
+from tests.pyetcd.member.bootstrap.network import FakeNetwork
+
+
+def config_entry(index: int, kind: int, server: int) -> Entry:
+    added = AddMember(server, "", (f"http://a:{server}",))
+    change = config_change(0, added if kind == ADD_VOTER else RemoveMember(server))
+    return Entry(index, 1, CONFIG, encode_change(change))
+
+
+def removed_by(recovered: Recovered, member: int) -> list[int]:
+    """Return the IDs of the members that -force-new-cluster removes."""
+    write = stand_alone(recovered, member)
+    assert write is not None
+    changes = [decode_change(entry.data) for entry in write.entries]
+    removed = [change.changes[0].server_id for change in changes]
+    assert changes == [config_change(FORCED, RemoveMember(gone)) for gone in removed]
+    return removed
+
+
+def test_all_other_members_are_removed_after_the_last_entry() -> None:
+    """The last entries stay, although the log does not mark them as committed."""
+    entries = [config_entry(index, ADD_VOTER, index) for index in (1, 2, 3)]
+    entries += [config_entry(4, REMOVE, 2), config_entry(5, ADD_VOTER, 9)]
+    entries += [Entry(6, 4, NORMAL, b"acknowledged, but not marked")]
+    recovered = Recovered(b"", HardState(5, 3, 5), None, entries)
+    assert removed_by(recovered, 1) == [3, 9]
+    write = stand_alone(recovered, 1)
+    assert write is not None
+    assert [(entry.index, entry.term) for entry in write.entries] == [(7, 6), (8, 6)]
+    assert write.hard_state == HardState(6, 0, 8)
+
+
+def test_members_of_the_snapshot_are_removed() -> None:
+    meta = SnapshotMeta(10, 2, Configuration(voters=(1, 2, 3), learners=(4,)))
+    recovered = Recovered(b"", HardState(2, 0, 10), meta, [])
+    assert removed_by(recovered, 2) == [1, 3, 4]
+    write = stand_alone(recovered, 2)
+    assert write is not None
+    assert [entry.index for entry in write.entries] == [11, 12, 13]
+
+
+def test_learner_is_promoted_before_the_voters_are_removed() -> None:
+    learner = config_change(0, AddLearner(2, ("http://a:2",), 1))
+    entries = [config_entry(1, ADD_VOTER, 1), Entry(2, 1, CONFIG, encode_change(learner))]
+    write = stand_alone(Recovered(b"", HardState(1, 0, 2), None, entries), 2)
+    assert write is not None
+    changes = [decode_change(entry.data) for entry in write.entries]
+    assert changes == [
+        config_change(FORCED, PromoteMember(2)),
+        config_change(FORCED, RemoveMember(1)),
+    ]
+
+
+def test_unfinished_replacement_is_finished_first() -> None:
+    """Otherwise, Raft would refuse all further changes of the members."""
+    entries = [config_entry(index, ADD_VOTER, index) for index in (1, 2, 3)]
+    replaced = encode_change(config_change(0, ReplaceMember(9, 3, 2)))
+    entries.append(Entry(4, 1, CONFIG, replaced))
+    write = stand_alone(Recovered(b"", HardState(1, 0, 4), None, entries), 1)
+    assert write is not None
+    first, *others = [decode_change(entry.data) for entry in write.entries]
+    assert first == ConfigChange(())
+    assert others == [config_change(FORCED, RemoveMember(gone)) for gone in (2, 9)]
+
+
+def test_single_member_writes_nothing() -> None:
+    """Units keep the flag after the first start with it."""
+    recovered = Recovered(b"", HardState(1, 0, 1), None, [config_entry(1, ADD_VOTER, 1)])
+    assert stand_alone(recovered, 1) is None
+
+
+def test_member_missing_in_its_own_log_is_refused() -> None:
+    removed = [config_entry(1, ADD_VOTER, 1), config_entry(2, ADD_VOTER, 2)]
+    removed += [config_entry(3, REMOVE, 1)]
+    for entries in ([], removed):
+        with pytest.raises(BootstrapError, match="member 1 is not in its own log"):
+            stand_alone(Recovered(b"", HardState(1, 0, 1), None, entries), 1)
+
+
+@pytest.mark.asyncio
+async def test_running_member_of_the_cluster_is_found() -> None:
+    """Members in the snapshot, new ones and changed URLs count; removed members do not."""
+    own = Member(1, "a", ("http://a",), client_urls=("http://a:2379",))
+    cluster = Membership(7, {1: own, 2: Member(2, "b", ("http://b",))})
+    entries = [config_entry(4, ADD_VOTER, 3), config_entry(5, ADD_VOTER, 4)]
+    entries.append(Entry(6, 1, NORMAL, encode(1, UpdateMember(3, ("http://new",)))))
+    replaced = config_change(0, ReplaceMember(5, 3, 2))
+    entries += [config_entry(7, REMOVE, 4), Entry(8, 1, CONFIG, encode_change(replaced))]
+    entries += [Entry(9, 1, CONFIG, encode_change(ConfigChange(()))), Entry(10, 2, NOOP, b"")]
+    recovered = Recovered(b"", HardState(1, 0, 10), None, entries)
+    fake = FakeNetwork()
+    await require_stopped(recovered, cluster, 1, fake.network())
+    assert sorted(fake.asked) == ["http://b/members", "http://new/members"]
+    # An unrelated cluster, and a new one with the same IDs in which this member has never run
+    for stranger in (own._replace(id=9), own._replace(client_urls=())):
+        fake.serve(Membership(8, {stranger.id: stranger, 2: cluster.members[2]}), "http://b")
+        await require_stopped(recovered, cluster, 1, fake.network())
+    fake.serve(cluster, "http://new")
+    with pytest.raises(BootstrapError, match="another member of the cluster is running"):
+        await require_stopped(recovered, cluster, 1, fake.network())

@@ -1,0 +1,263 @@
+"""When empty members bootstrap a cluster, and what they do about their backups."""
+
+import asyncio
+from dataclasses import dataclass, field
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from pyetcd.backup.branch_choice import Copy, Mark
+from pyetcd.backup.evidence import NewestBackup
+from pyetcd.base.parsers.urls import parse_urls_map
+from pyetcd.config import parse
+from pyetcd.member.bootstrap import BootstrapError, Hooks, Identity, Plan, Start, plan
+from pyetcd.member.bootstrap.founding import BACKUP_SECONDS, QUIET_SECONDS, Founding
+from pyetcd.member.bootstrap.remote import Finding, look
+from pyetcd.member.bootstrap.without_data import Waiting
+from pyetcd.server.cluster.membership import Membership, cluster_id
+from pyetcd.server.cluster.peer_pages import Answer
+from raft.testing import virtual_time
+from tests.pyetcd.member.bootstrap.network import FakeNetwork
+from tests.pyetcd.member.bootstrap.world import FLAGS_ID, PEERS, A, B, C, World
+
+FLAGS = Membership.initial(parse_urls_map("a=http://1.0.0.1:1,b=http://1.0.0.2:1"), "token")
+
+
+@dataclass
+class FakeBackups:
+    newest: str = ""
+    listing_error: str = ""
+    restore_error: str = ""
+    restored: list[Identity] = field(default_factory=list)
+
+    async def find_newest(self) -> NewestBackup:
+        if self.listing_error:
+            raise BootstrapError(self.listing_error)
+        return NewestBackup(self.newest, "history", 10) if self.newest else NewestBackup()
+
+    async def restore(self, identity: Identity) -> None:
+        if self.restore_error:
+            raise BootstrapError(self.restore_error)
+        self.restored.append(identity)
+
+
+class Pair:
+    """This member, which comes first in the order of the flags, and another one."""
+
+    def __init__(self, backups: FakeBackups | None = None, policy: str = "wait") -> None:
+        own, other = FLAGS.in_order()
+        flags = [f"--name={own.name}", "--backup-dir=b", f"--if-backups-exist={policy}"]
+        flags.append("--initial-cluster-state=auto")
+        self.other = Waiting(other._replace(id=2), FLAGS.id)
+        self.own = Waiting(own._replace(id=1), FLAGS.id)
+        self.is_other_up = True
+        self._founding = Founding(parse(flags, {}), FLAGS, self.own, Hooks(Random(1), backups))
+
+    async def run(self, seconds: float, pause: float = 0.25) -> Identity | str:
+        """Look repeatedly; return the identity, or the last reason to wait."""
+        for _ in range(round(seconds / pause)):
+            await asyncio.sleep(pause)
+            if isinstance(found := await self._founding.advance(await self._look()), Identity):
+                break
+        return found
+
+    async def _look(self) -> list[Finding]:
+        (url,) = self.other.member.peer_urls
+        answers = {f"{url}/members": Answer(503, "", self.other.page())} if self.is_other_up else {}
+        return await look([url], FakeNetwork(answers).network(), timeout_seconds=1)
+
+
+@virtual_time
+async def test_obstacle_restarts_the_quiet_period() -> None:
+    pair = Pair()
+    assert isinstance(await pair.run(0.75 * QUIET_SECONDS), str)
+    pair.is_other_up = False
+    await pair.run(0.25)
+    pair.is_other_up = True
+    assert isinstance(await pair.run(0.75 * QUIET_SECONDS), str)
+    assert isinstance(await pair.run(0.5 * QUIET_SECONDS), Identity)
+
+
+@virtual_time
+async def test_time_in_suspension_does_not_count_as_quiet() -> None:
+    assert isinstance(await Pair().run(200, pause=100), str)
+
+
+@virtual_time
+async def test_claim_of_another_member_prevents_a_second_cluster() -> None:
+    pair = Pair()
+    pair.other.is_creating = True
+    assert isinstance(await pair.run(10), str)
+    assert pair.own.is_creating
+    pair.other.is_creating = False
+    assert isinstance(await pair.run(10), Identity)
+
+
+@virtual_time
+async def test_member_with_other_flags_prevents_a_cluster() -> None:
+    pair = Pair()
+    pair.other.flags_id += 1
+    assert "another --initial-cluster or --initial-cluster-token" in str(await pair.run(10))
+
+
+@virtual_time
+async def test_members_wait_while_backups_exist() -> None:
+    backups = FakeBackups("/b/2020.db")
+    pair = Pair(backups)
+    assert "has the backup /b/2020.db; restart" in str(await pair.run(30))
+    assert b'"member"' not in pair.own.page(), "release 1.1 would ignore the backup"
+    backups.newest = ""
+    assert isinstance(await pair.run(2 * BACKUP_SECONDS), Identity)
+    assert not backups.restored
+
+
+@virtual_time
+async def test_ignored_backups_do_not_prevent_an_empty_cluster() -> None:
+    backups = FakeBackups("/b/2020.db")
+    assert isinstance(await Pair(backups, "ignore").run(10), Identity)
+    assert not backups.restored
+
+
+@virtual_time
+async def test_unreadable_backups_prevent_an_empty_cluster() -> None:
+    pair = Pair(FakeBackups(listing_error="timeout"))
+    assert "cannot tell whether there are backups: timeout" in str(await pair.run(30))
+
+
+@virtual_time
+async def test_damaged_backup_of_another_member_prevents_an_empty_cluster() -> None:
+    pair = Pair(FakeBackups())
+    pair.other.backup = NewestBackup("/a/2020.db", history="")
+    assert "has the backup /a/2020.db" in str(await pair.run(10))
+
+
+@virtual_time
+async def test_member_withdraws_its_claim_on_seeing_backups_of_several_clusters() -> None:
+    pair = Pair(FakeBackups())
+    pair.other.is_creating = True
+    await pair.run(10)
+    assert pair.own.is_creating
+    mark = Mark(5, 5, 100)
+    copies = tuple(
+        Copy("", f"{cluster}.db", 1, (), cluster, None, 100, *[mark] * 3, (), (), False, (), ())
+        for cluster in (1, 2)
+    )
+    pair.other.backup = NewestBackup("/a/2.db", "history", 5, copies)
+    assert "backups of several clusters: 1.db on" in str(await pair.run(1))
+    assert not pair.own.is_creating
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("has_unusable_data", True), ("obstacle", "is busy"), ("backup", NewestBackup("1.db"))],
+)
+def test_member_that_must_not_start_empty_is_hidden_from_release_1_1(
+    name: str, value: object
+) -> None:
+    waiting = Waiting(FLAGS.in_order()[0], FLAGS.id)
+    assert b'"member"' in waiting.page()
+    setattr(waiting, name, value)
+    assert b'"member"' not in waiting.page()
+
+
+@virtual_time
+async def test_location_with_the_most_recent_changes_is_restored() -> None:
+    backups = FakeBackups("/b/2021.db")
+    pair = Pair(backups, "restore")
+    pair.other.backup, pair.other.restores = NewestBackup("/a/2020.db", "history", 11), True
+    assert "restores /a/2020.db" in str(await pair.run(10))
+    assert not backups.restored
+    pair.other.backup = NewestBackup("/a/2022.db", "history", 9)
+    assert isinstance(await pair.run(10), Identity)
+
+
+@virtual_time
+async def test_older_backup_is_not_restored_even_if_only_its_member_may_restore() -> None:
+    backups = FakeBackups("/z/2020.db")
+    pair = Pair(backups, "restore")
+    pair.other.backup = NewestBackup("/a/2021.db", "later history", 5)
+    assert "has the backup /a/2021.db" in str(await pair.run(10))
+    pair.other.restores = True
+    assert str(await pair.run(10)).endswith("restores /a/2021.db")
+    assert not pair.own.is_creating
+    assert not backups.restored
+
+
+@virtual_time
+async def test_failed_restore_is_retried_and_never_leads_to_an_empty_cluster() -> None:
+    backups = FakeBackups("/b/2020.db", restore_error="damaged")
+    pair = Pair(backups, "restore")
+    assert await pair.run(2 * QUIET_SECONDS) == "cannot restore /b/2020.db: damaged"
+    backups.restore_error = ""
+    identity = await pair.run(2 * BACKUP_SECONDS)
+    assert backups.restored == [identity]
+    assert backups.restored[0].cluster_id != cluster_id([1, 2]), "the other one would start empty"
+
+
+# ------------------------------------------------------------- with --initial-cluster-state=new
+
+WAIT = "--if-backups-exist=wait"
+
+
+def start_new(
+    world: World, backups: FakeBackups, directory: Path, *flags: str
+) -> asyncio.Task[Plan]:
+    line = f"--name=a --initial-advertise-peer-urls={A} --initial-cluster={PEERS} --backup-dir=b"
+    config = parse([*line.split(), f"--data-dir={directory / 'a'}", *flags], {})
+    return asyncio.create_task(plan(config, None, world.network(), hooks=Hooks(backups=backups)))
+
+
+@pytest.mark.parametrize("obstacle", ["newest", "listing_error"])
+@virtual_time
+async def test_new_member_waits_on_request_while_there_may_be_backups(
+    tmp_path: Path, obstacle: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    world, backups = World(), FakeBackups(**{obstacle: "b/1.db"})
+    task = start_new(world, backups, tmp_path, WAIT)
+    await asyncio.sleep(10 * BACKUP_SECONDS)
+    assert not task.done()
+    assert "b/1.db" in world.waiting.reason
+    assert "--if-backups-exist=ignore" in world.waiting.reason
+    assert world.waiting.reason in caplog.text
+    # Members with `auto` must not bootstrap a cluster with it.
+    assert world.waiting.describe().obstacle
+    setattr(backups, obstacle, "")
+    assert (await asyncio.wait_for(task, BACKUP_SECONDS + 1)).start is Start.NEW
+
+
+@pytest.mark.parametrize(
+    ("flags", "newest"), [([], "b/1.db"), (["--if-backups-exist=ignore"], "b/1.db"), ([WAIT], "")]
+)
+@virtual_time
+async def test_other_new_members_start_at_once(
+    tmp_path: Path, flags: list[str], newest: str
+) -> None:
+    task = start_new(World(), FakeBackups(newest), tmp_path, *flags)
+    assert (await asyncio.wait_for(task, 0.1)).identity.cluster_id == FLAGS_ID
+
+
+@virtual_time
+async def test_backups_of_a_running_cluster_do_not_block_a_late_initial_member(
+    tmp_path: Path,
+) -> None:
+    world, backups = World(), FakeBackups("b/1.db")
+    cluster = Membership.initial(parse_urls_map(PEERS), "etcd-cluster")
+    world.serve(cluster, B)
+    task = start_new(world, backups, tmp_path, WAIT)
+    await asyncio.sleep(3 * BACKUP_SECONDS)
+    assert not task.done(), "one member that sees no backups is not a running cluster"
+    others = {
+        member.id: member._replace(client_urls=(B,))
+        for member in cluster.in_order()
+        if member.name != "a"
+    }
+    for informed, lagging in ((B, C), (C, B)):
+        world.serve(Membership(cluster.id, cluster.members | others), informed)
+        world.serve(cluster, lagging)
+        for waiting in (task, start_new(world, backups, tmp_path, WAIT)):
+            assert (await asyncio.wait_for(waiting, BACKUP_SECONDS + 1)).start is Start.NEW
+    has_run = {member.id: member._replace(client_urls=(A,)) for member in cluster.in_order()}
+    world.serve(Membership(cluster.id, has_run), B)
+    with pytest.raises(BootstrapError, match="already been bootstrapped"):
+        await asyncio.wait_for(start_new(world, backups, tmp_path, WAIT), 1)

@@ -1,0 +1,286 @@
+"""A cluster that is created with a root password is never open, and no other cluster changes."""
+
+import asyncio
+from collections.abc import Iterable
+from pathlib import Path
+
+import bcrypt
+import pytest
+
+from pyetcd.member.initial_root import InitialRoot, has_only_initial_root, locking_commands
+from pyetcd.server.commands import Command, version_of
+from pyetcd.v2 import commands as v2_commands
+from pyetcd.v2.shared_root import LOCKED
+from pyetcd.v2.state import V2State
+from pyetcd.v2.users import V2Auth
+from pyetcd.v3.machine import commands as v3_commands
+from pyetcd.v3.machine.state import V3State
+from raft.testing import virtual_time
+from scripts.sim.bootstrap.site import Site
+from scripts.sim.machine import Machine
+
+pytestmark = pytest.mark.slow
+
+NEW = "--initial-cluster-state=new"
+AUTO = "--initial-cluster-state=auto"
+
+
+def configure(site: Site, passwords: Iterable[str], state: str = AUTO) -> None:
+    """Give each machine its password, or none for an empty string."""
+    site.is_writing = False
+    for machine, password in zip(site.machines, passwords, strict=True):
+        machine.flags = [state, "--bcrypt-cost=4"]
+        if password:
+            password_file(machine).write_text(password)
+            machine.flags.append(f"--initial-root-password-file={password_file(machine)}")
+
+
+def password_file(machine: Machine) -> Path:
+    return machine.directory.with_suffix(".password")
+
+
+def v2_auth(machine: Machine) -> V2Auth:
+    assert machine.server is not None
+    state = machine.server.applier.states[0]
+    assert isinstance(state, V2State)
+    return state.auth
+
+
+def accepted_password(machine: Machine) -> str:
+    """Return the password that both APIs require, or "" if both are open."""
+    v2, v3 = v2_auth(machine), machine.state.auth
+    assert v2.enabled == v3.enabled
+    if not v3.enabled:
+        return ""
+    for write in (False, True):
+        assert not v2.guest_access().allows(b"/key", write=write, recursive=False)
+    hashes = [(auth.password_hash("root") or "").encode() for auth in (v2, v3)]
+    (password,) = [
+        candidate
+        for candidate in ("a", "b", "c")
+        if all(bcrypt.checkpw(candidate.encode(), stored) for stored in hashes)
+    ]
+    return password
+
+
+async def serve(site: Site, *machines: Machine) -> str:
+    """Start machines, and return the password that each requires from the moment it is ready."""
+
+    async def first_password(machine: Machine) -> str:
+        machine.start()
+        async with asyncio.timeout(60):
+            while machine.server is None:  # noqa: ASYNC110  (there is no event)
+                await asyncio.sleep(0.01)
+            await machine.server.ready.wait()
+        return accepted_password(machine)
+
+    (password,) = set(await asyncio.gather(*map(first_password, machines or site.machines)))
+    return password
+
+
+async def apply(machine: Machine, *commands: Command) -> None:
+    assert machine.server is not None
+    for command in commands:
+        result: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+        machine.server.propose(command, result.set_result)
+        assert not isinstance(await result, Exception)
+
+
+async def stop(site: Site) -> None:
+    for machine in site.machines:
+        await machine.kill()
+
+
+@pytest.mark.parametrize("state", [NEW, AUTO])
+@pytest.mark.parametrize(
+    "passwords", [["a"], ["a", "b", "c"], ["", "a", "a"], ["a", "", "a"], ["a", "a", ""]]
+)
+@virtual_time
+async def test_members_that_start_together_agree_on_one_password(
+    tmp_path: Path, passwords: list[str], state: str
+) -> None:
+    async with Site(tmp_path, len(passwords)) as site:
+        configure(site, passwords, state)
+        assert await serve(site) in set(passwords) - {""}
+
+
+@pytest.mark.parametrize("state", [NEW, AUTO])
+@pytest.mark.parametrize("holder", range(3))
+@virtual_time
+async def test_members_without_the_password_follow_a_running_one(
+    tmp_path: Path, holder: int, state: str
+) -> None:
+    async with Site(tmp_path, 3) as site:
+        configure(site, ["a" if number == holder else "" for number in range(3)], state)
+        site.machines[holder].start()
+        await asyncio.sleep(2)
+        assert await serve(site) == "a"
+
+
+@virtual_time
+async def test_member_with_another_password_warns(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with Site(tmp_path, 4) as site:
+        configure(site, "aaab", NEW)
+        assert await serve(site, *site.machines[:3]) == "a"
+        await asyncio.sleep(1)
+        assert "different root password" not in caplog.text
+        assert await serve(site) == "a"
+        await asyncio.sleep(1)
+        assert caplog.text.count("different root password") == 1
+
+
+@virtual_time
+async def test_whitespace_around_the_password_is_reported(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with Site(tmp_path, 1) as site:
+        configure(site, ["a "], NEW)
+        site.machines[0].start()
+        assert await site.wait(lambda: "begins or ends with a space" in caplog.text)
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("step", ["log written", "root locked", "v3 password set"])
+@virtual_time
+async def test_crash_during_the_first_start_never_leaves_the_cluster_open(
+    tmp_path: Path, step: str, size: int
+) -> None:
+    async with Site(tmp_path, size) as site:
+        configure(site, "abc"[:size], NEW)
+        first = site.machines[0]
+        for machine in site.machines:
+            machine.start()
+        has_happened = {
+            "log written": (first.directory / "member").exists,
+            "root locked": lambda: first.state.auth.enabled,
+            "v3 password set": lambda: first.state.auth.password_hash("root") not in (None, LOCKED),
+        }[step]
+        while not has_happened():  # noqa: ASYNC110  (there is no event)
+            await asyncio.sleep(0.0005)
+        assert not first.is_voter
+        await stop(site)
+        assert await serve(site)
+
+
+@virtual_time
+async def test_locked_cluster_waits_until_a_member_has_the_password(tmp_path: Path) -> None:
+    async with Site(tmp_path, 3) as site:
+        configure(site, ["a", "", ""], NEW)
+        holder, *others = site.machines
+        holder.start()
+        await asyncio.sleep(2)
+        await holder.kill()
+        configure(site, ["", "", ""], NEW)
+        for machine in (holder, others[0]):
+            machine.start()
+        await asyncio.sleep(10)
+        for machine in (holder, others[0]):
+            assert machine.server is not None
+            assert not machine.server.is_ready
+            assert "start a member with --initial-root-password" in machine.server.start_problem
+        configure(site, ["", "", "b"], NEW)
+        assert await serve(site) == "b"
+
+
+@virtual_time
+async def test_member_that_sets_the_password_says_so(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(InitialRoot, "_propose", lambda *_: None)
+    async with Site(tmp_path, 1) as site:
+        (machine,) = site.machines
+        configure(site, "a", NEW)
+        machine.start()
+        assert await site.wait(lambda: "is setting the new cluster's root password" in caplog.text)
+
+
+@virtual_time
+async def test_existing_open_cluster_stays_open(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with Site(tmp_path, 3) as site:
+        first, second, late = site.machines
+        configure(site, ["", "", "a"], NEW)
+        assert await serve(site, first, second) == ""
+        assert await serve(site, late) == ""
+        assert "authentication is disabled: --initial-root-password-file" in caplog.text
+        await stop(site)
+        configure(site, "aaa")
+        assert await serve(site) == ""
+        await second.wipe()
+        assert await serve(site) == ""
+        await stop(site)
+        first.flags.append("--force-new-cluster")
+        assert await serve(site, first) == ""
+
+
+@virtual_time
+async def test_later_starts_neither_reset_nor_need_the_password(tmp_path: Path) -> None:
+    async with Site(tmp_path, 3) as site:
+        first, second, _ = site.machines
+        configure(site, "aaa")
+        assert await serve(site) == "a"
+        changed = bcrypt.hashpw(b"b", bcrypt.gensalt(4)).decode()
+        await apply(
+            first,
+            v3_commands.ChangePassword("root", changed),
+            v2_commands.UpdateUser("root", changed, (), ()),
+        )
+        await stop(site)
+        await second.wipe()
+        for machine in (first, second):
+            password_file(machine).unlink()
+        assert await serve(site) == "b"
+        await apply(first, v3_commands.DisableAuth(), v2_commands.DisableAuth())
+        await stop(site)
+        assert await serve(site) == ""
+
+
+@virtual_time
+async def test_member_starts_if_root_has_no_password_in_either_api(tmp_path: Path) -> None:
+    async with Site(tmp_path, 1) as site:
+        (machine,) = site.machines
+        configure(site, "a", NEW)
+        await serve(site)
+        await apply(
+            machine,
+            v3_commands.ChangePassword("root", ""),
+            v2_commands.UpdateUser("root", LOCKED, (), ()),
+        )
+        await stop(site)
+        machine.start()
+        assert await site.wait(lambda: machine.server is not None and machine.server.is_ready)
+        assert v2_auth(machine).password_hash("root") == LOCKED
+
+
+@virtual_time
+async def test_initial_root_alone_does_not_count_as_client_data(tmp_path: Path) -> None:
+    async with Site(tmp_path, 1) as site:
+        (machine,) = site.machines
+        configure(site, "a", NEW)
+        await serve(site)
+        assert has_only_initial_root(v2_auth(machine), machine.state.auth)
+        for command in (
+            v2_commands.UpdateUser("root", "other", (), ()),
+            v3_commands.ChangePassword("root", "other"),
+        ):
+            await apply(machine, command)
+            assert not has_only_initial_root(v2_auth(machine), machine.state.auth)
+        assert not has_only_initial_root(V2Auth(), V3State().auth)
+
+
+def test_locking_commands_are_stable_and_allow_a_rollback() -> None:
+    assert {version_of(command) for command in locking_commands()} == {1}
+    locked = "$2a$10$initial.root.password................................"
+    assert locked == LOCKED
+    assert [(type(command).__name__, *command) for command in locking_commands()] == [  # type: ignore[misc]
+        ("AddUser", "root", locked),
+        ("AddRole", "root"),
+        ("GrantRole", "root", "root"),
+        ("EnableAuth",),
+        ("CreateUser", "root", locked, None, False),
+        ("CreateRole", "guest", ((), ()), None, None),
+        ("EnableAuth",),
+    ]

@@ -165,6 +165,7 @@ COMPILED = {
         "pyetcd/server/expiry.py",
         "pyetcd/server/serving.py",
         "pyetcd/server/server.py",
+        "pyetcd/server/peer_events.py",
         "pyetcd/server/snapshots.py",
         "pyetcd/server/memory/budget.py",
         "pyetcd/server/memory/sizes.py",

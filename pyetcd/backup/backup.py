@@ -37,10 +37,11 @@ from pyetcd.base.system.files import create_private, descriptor_of, flush_direct
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.config.audit import AUDIT_DIRECTORY
 from pyetcd.config.flags import FLAGS
-from pyetcd.server.apply import Applier, decode_head
+from pyetcd.server.apply import Applier
 from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.branches.revision_floor import Bump, Revisions
 from pyetcd.server.cluster.membership import IdExists, Membership
+from pyetcd.server.snapshot_head import decode_head
 from pyetcd.server.startup.data_dir import UNFINISHED
 from pyetcd.server.startup.identity import Identity
 from pyetcd.v2.state import V2State

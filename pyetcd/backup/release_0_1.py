@@ -19,7 +19,6 @@ import pyetcd.server.apply
 import pyetcd.v2.state
 import pyetcd.v3.machine.state  # noqa: F401
 import raft
-from pyetcd.server.apply import encode_head
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.commands import (
     AddMember,
@@ -30,6 +29,7 @@ from pyetcd.server.commands import (
     decode,
     encode,
 )
+from pyetcd.server.snapshot_head import encode_head
 from pyetcd.server.startup.data_dir import FIRST_TIME
 from pyetcd.server.startup.identity import Identity
 from pyetcd.v3.machine.state import V3State

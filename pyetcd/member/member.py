@@ -46,6 +46,7 @@ from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.leadership.leader_priority import introduce
 from pyetcd.server.memory_guard import MemoryGuard
+from pyetcd.server.peer_events import PeerEvents
 from pyetcd.server.server import MemberServer
 from pyetcd.server.traffic import CountedTransport
 from pyetcd.v2.state import V2State
@@ -157,7 +158,7 @@ class RunningMember:
             self._transport = Transport(
                 identity.member_id,
                 identity.cluster_id,
-                events=server,
+                events=PeerEvents(server),
                 files=disk,
                 random=random.Random(environment.rng.getrandbits(128)),
                 peer_urls=own.peer_urls,

@@ -13,14 +13,15 @@ code here is shared by all versions. The folders contain the parts from which `s
     requests/    proposals and reads that wait for Raft
     memory/      the memory limit, and the budgets for data and history
     cluster/     the members, and the rules for changing them
-    startup/     the first election, catching up, and replacing a lost member
-    leadership/  leader priorities, and the record of leader changes
+    startup/     the member's identity, the first election, catching up, and replacing a lost member
+    leadership/  handovers, leader priorities, and the record of leader changes
     branches/    where a restored or forced cluster continues
 
 The other modules define the commands (`commands`, `declarations`, `used_feature`), expire keys
-(`expiry`, `expiration_queue`), write snapshots (`snapshots`, `chunks`, `tables`), compare states
-(`consistency_check`), count peer traffic (`traffic`) and tell whether the member can serve
-(`serving`, `lag_check`). `memory_guard` and `permission_changes` work on top of a running server.
+(`expiry`, `expiration_queue`), write snapshots (`snapshots`, `snapshot_head`, `chunks`, `tables`),
+compare states (`consistency_check`), count peer traffic (`traffic`) and tell whether the member can
+serve (`serving`, `lag_check`). `peer_events`, `memory_guard` and `permission_changes` work on top
+of a running server.
 
 Start reading at `server.py`.
 """

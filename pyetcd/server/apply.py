@@ -14,24 +14,22 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, Final, Protocol
 
-import msgpack
-
 from pyetcd.base.scheduler import SLICE_SECONDS, Steps, finish
 from pyetcd.server.branches.ancestry import FORCED, Ancestry, capture_ancestry, take_ancestry
+from pyetcd.server.branches.first_revision import (
+    check_branch,
+    check_raise,
+    old_branch_revision,
+    raised_revisions,
+)
 from pyetcd.server.branches.revision_floor import (
-    MAX_FLOOR,
-    SKIPPED_REVISIONS,
     Bump,
     Revisions,
-    exceeds_32_bits,
-    floor_at,
 )
 from pyetcd.server.chunks import join, split
 from pyetcd.server.cluster.membership import Member, Membership, MembershipError
 from pyetcd.server.commands import (
-    COMMAND_VERSION,
     DECLARED,
-    USERS_VERSION,
     AddLearner,
     AddMember,
     BadCommand,
@@ -60,6 +58,7 @@ from pyetcd.server.memory.readers import Pin
 from pyetcd.server.memory.sizes import SizedState
 from pyetcd.server.requests.request_ids import peek_request_id
 from pyetcd.server.requests.waiters import PermissionsChanged, Proposal, Result
+from pyetcd.server.snapshot_head import decode_head, encode_head
 from pyetcd.server.used_feature import UsedFeature
 from raft import (
     NORMAL,
@@ -70,25 +69,10 @@ from raft import (
     Entry,
     Rejected,
     SnapshotMeta,
-    UnknownFormat,
     decode_change,
 )
 
 log = logging.getLogger(__name__)
-
-# The format name in the first chunk of a snapshot. The previous release must be able to read
-# snapshots during an upgrade and after a rollback, so a newer format is written only once the
-# feature that needs it is in use.
-SNAPSHOT_FORMAT = "pyetcd/6"
-# This format adds each revision's time and user, which earlier releases would treat as corruption.
-DATED_FORMAT = "pyetcd/7"
-# This format adds a `UsedFeature` to the header. The feature's version determines which releases
-# can read the snapshot.
-FEATURE_FORMAT = "pyetcd/8"
-# The Unicode error handler, needed because names and URLs may contain invalid UTF-8
-_UNICODE = "surrogateescape"
-# The highest floor and known revision of `StartBranch`
-MAX_OLD_FLOOR: Final = 1 << 52
 
 
 class ApiState(SizedState, Protocol):
@@ -429,47 +413,16 @@ class Applier:
     def _raise_revisions(self, command: RaiseRevisions, now: int, user: str) -> None:
         if not self._may_start_branch(command.forced_term):
             return
-        bump, floor = Bump(*command.bump), command.floor
         current = Revisions(*(state.revision for state in self.states))
-        if command.forced_term:
-            pending = self.pending_bump
-            bump = bump.above(current) if pending is None else bump.merge(pending)
-            if not bump.uses(floor):
-                # The lost members may have continued from the margin that a restore added.
-                bump = bump.above(current)
-        if bump.needs_floor and not bump.uses(floor):
-            log.warning(
-                "revision %d is ahead of the clock, which is or was wrong; skipping only the"
-                " revisions that this cluster's data and backups show",
-                max(bump.known),
-            )
-        first = bump.apply(floor, current)
-        restored = self.ancestry.revision if self.ancestry is not None else 0
-        if exceeds_32_bits(restored or max(current), max(first)):
-            log.warning(
-                "revisions now exceed 2^31, so clients that keep them in 32 bits will fail; see"
-                " docs/restore.md"
-            )
-        elif exceeds_32_bits(max(first), max(first) + SKIPPED_REVISIONS):
-            log.warning(
-                "the next restore or forced start will take revisions past 2^31 unless it uses a"
-                " smaller step, which matters to clients that keep them in 32 bits"
-            )
+        first = raised_revisions(command, current, self.pending_bump, self.ancestry)
         self._continue_at(first, now, command.clock, started_at=command.clock)
 
     def _start_branch(self, command: StartBranch, now: int, user: str) -> None:
-        clock, known, forced_term = command
-        if not self._may_start_branch(forced_term):
+        if not self._may_start_branch(command.forced_term):
             return
-        revision = floor_at(clock, MAX_OLD_FLOOR)
         current = max(state.revision for state in self.states)
-        if forced_term:
-            pending = self.pending_bump
-            known = max(known, current if pending is None else max(pending.known))
-        if revision <= known:
-            used = max(known, current) if forced_term else known
-            revision = max(current, used + SKIPPED_REVISIONS)
-        self._continue_at(Revisions(revision, revision), now, clock, started_at=0)
+        revision = old_branch_revision(command, current, self.pending_bump)
+        self._continue_at(Revisions(revision, revision), now, command.clock, started_at=0)
 
     def _may_start_branch(self, forced_term: int) -> bool:
         """Record an entry that starts a branch, and return False if it is a repeated proposal."""
@@ -596,63 +549,9 @@ def _decode(entry_index: int, data: bytes) -> ProposedCommand:
         raise BadCommand(f"cannot apply entry {entry_index}: {error}") from None
 
 
-def encode_head(cluster: Membership) -> bytes:
-    """Return the first chunk of a snapshot, which holds the membership."""
-    name = SNAPSHOT_FORMAT if cluster.command_version < USERS_VERSION else DATED_FORMAT
-    fields: list[object] = [name, cluster.encode()]
-    if cluster.used_feature is not None:
-        # Nest the feature inside the second field, because release 1.2 would report a third field
-        # as corruption rather than as a newer format.
-        fields = [FEATURE_FORMAT, [cluster.used_feature, cluster.encode()]]
-    head: bytes = msgpack.packb(fields, unicode_errors=_UNICODE)
-    return head
-
-
-def decode_head(head: bytes, name: str) -> Membership:
-    """Decode the membership from the first chunk of the snapshot called `name`.
-
-    Raises CorruptRecord if the chunk is malformed, and UnknownFormat if it needs another release.
-    """
-    try:
-        found, content = msgpack.unpackb(head, unicode_errors=_UNICODE)
-        feature: UsedFeature | None = None
-        if found == FEATURE_FORMAT:
-            record, content = content
-            feature = UsedFeature.decode(record)
-            if feature.version > COMMAND_VERSION:
-                raise UnknownFormat(
-                    f"{name} needs a newer release of pyetcd, because {feature.describe()}: use the"
-                    " release that wrote it"
-                )
-        elif found not in (SNAPSHOT_FORMAT, DATED_FORMAT):
-            raise UnknownFormat(
-                f"{name} has the format {found!r:.40}, but this release of pyetcd reads "
-                f"{FEATURE_FORMAT!r}: use the release that wrote it"
-            )
-        cluster = Membership.decode(content)
-        cluster.used_feature = feature
-        return cluster
-    except (ValueError, TypeError, msgpack.UnpackException) as error:
-        raise CorruptRecord(name, 0, f"invalid membership record ({error})") from error
-
-
 def _check_member(command: Any) -> None:
     if command.member_id < 1 or not command.peer_urls:
         raise BadCommand(f"invalid member ID {command.member_id} or peer URLs {command.peer_urls}")
-
-
-def _check_raise(command: Any) -> None:
-    Bump.decode(command.bump)
-    # `--force-new-cluster` writes its entry directly, so a proposal is never forced.
-    is_in_range = 0 <= command.clock < 2**63 and 0 <= command.floor <= MAX_FLOOR
-    if command.forced_term or not is_in_range:
-        raise BadCommand(f"{command} has an invalid clock, floor or term")
-
-
-def _check_branch(command: Any) -> None:
-    is_in_range = 0 <= command.clock < 2**63 and 0 < command.known_revision <= MAX_OLD_FLOOR
-    if command.forced_term or not is_in_range:
-        raise BadCommand(f"{command} has an invalid clock, revision or term")
 
 
 _COMMANDS: Final = declare(
@@ -667,7 +566,7 @@ _COMMANDS: Final = declare(
     CommandRow(23, AddLearner, 1, Applier._add_learner, _check_member, None, NO_ALARM),
     CommandRow(24, PromoteMember, 1, Applier._promote, None, None, NO_ALARM),
     CommandRow(25, ReplaceMember, 2, Applier._replace, None, None, NO_ALARM),
-    CommandRow(26, StartBranch, 1, Applier._start_branch, _check_branch, None, NO_ALARM),
-    CommandRow(27, RaiseRevisions, 1, Applier._raise_revisions, _check_raise, None, NO_ALARM),
+    CommandRow(26, StartBranch, 1, Applier._start_branch, check_branch, None, NO_ALARM),
+    CommandRow(27, RaiseRevisions, 1, Applier._raise_revisions, check_raise, None, NO_ALARM),
     parts=(ProposedCommand,),
 )

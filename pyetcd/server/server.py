@@ -3,7 +3,8 @@
 API handlers call `MemberServer`. `apply.py` produces results, and `requests/` matches them to
 requests. This module also publishes the member's name and reacts to membership changes. Other
 background work is in `startup/`, `lag_check.py`, `expiry.py`, `snapshots.py` and
-`cluster/removal.py`. Everything runs on the event-loop thread.
+`cluster/removal.py`, and `peer_events.py` handles the transport's events. Everything runs on the
+event-loop thread.
 """
 
 import asyncio
@@ -11,49 +12,34 @@ import logging
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, TypeAlias
 
-from pyetcd.base.parsers.urls import Urls, without_credentials
 from pyetcd.base.scheduler import Client, Scheduler
 from pyetcd.base.system import real_time as time
 from pyetcd.config import AUTO, Config
 from pyetcd.protocol.v2_errors import EtcdError, RaftInternal
 from pyetcd.server import serving
 from pyetcd.server.apply import ApiState, Applier
+from pyetcd.server.cluster.member_changes import MemberChanges
 from pyetcd.server.cluster.membership import (
-    MAX_REMOVED,
-    IdNotFound,
-    LastMember,
     Member,
     Membership,
-    MembershipError,
-    TooManyRemoved,
-    member_id,
 )
-from pyetcd.server.cluster.reconfiguration import check_change, check_relay
-from pyetcd.server.cluster.refusals import CLUSTER_MISMATCH, name_flags
 from pyetcd.server.cluster.removal import REMOVAL_SECONDS, Removal
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     DECLARED,
     USERS_VERSION,
-    AddLearner,
-    AddMember,
     Command,
-    MemberChange,
-    PromoteMember,
     Publish,
-    RemoveMember,
-    ReplaceMember,
     ReportDigest,
     SetVersion,
-    UpdateMember,
     encode,
 )
 from pyetcd.server.declarations import ANY_ALARM, NOSPACE
 from pyetcd.server.expiry import Expiry
 from pyetcd.server.interfaces import Peers, RaftNode, RaftObserver
 from pyetcd.server.lag_check import CHECK_SECONDS, LagCheck
+from pyetcd.server.leadership.handover import Handover
 from pyetcd.server.leadership.leader_changes import LeaderChanges
-from pyetcd.server.leadership.leader_priority import LeaderPriority
 from pyetcd.server.memory.budget import StateBudget
 from pyetcd.server.requests.proposals import Pending, ReadDone
 from pyetcd.server.requests.waiters import Done, Result
@@ -65,16 +51,11 @@ from pyetcd.server.traffic import Traffic
 from pyetcd.version import STORAGE_VERSION
 from raft import (
     NO_ROOM,
-    Append,
-    AppendResponse,
     Configuration,
-    Envelope,
     Leadership,
-    PeerRejected,
     RaftError,
     Rejected,
 )
-from raft.transport import MemberRemoved
 
 log = logging.getLogger(__name__)
 
@@ -87,7 +68,7 @@ Connect: TypeAlias = Callable[["MemberServer"], tuple[Peers, RaftNode]]
 
 
 class MemberServer:
-    """One member of a cluster. Implements `raft.transport.Events` and `apply.Observer`."""
+    """One member of a cluster. Implements `apply.Observer`."""
 
     def __init__(
         self,
@@ -147,11 +128,11 @@ class MemberServer:
         self.applier.clock = time.perf_counter
         self.applier.slow_seconds = config.slow_apply_seconds
         self.applier.on_slow_apply = self.pending.slow.on_slow_apply
-        self._readiness = Readiness(
+        self.readiness = Readiness(
             member, self.pending, self.node, self.transport, lambda: self.applier.cluster
         )
         # Set once this member is ready to serve clients.
-        self.ready = self._readiness.opened
+        self.ready = self.readiness.opened
         self._lag = LagCheck(member, self.node, config.election_milliseconds / 1000)
         self._expiry = Expiry(self.applier, self.pending, self.node)
         # Returns the cluster time in nanoseconds. It can pause in an idle cluster (`Expiry.now`).
@@ -164,19 +145,21 @@ class MemberServer:
             is_count_given="snapshot-count" in config.explicit,
         )
         self._first_election = FirstElection(member, self.node, self.transport)
-        self._priority = LeaderPriority(
-            config.leader_priority,
-            config.election_milliseconds / 1000,
-            self.node,
+        self.handover = Handover(member, config, self.node, self.transport)
+        self.member_changes = MemberChanges(
+            member,
+            config,
+            self.applier,
+            self.pending,
             self.transport,
-            self.move_leader,
+            wall_clock,
+            self._is_understood,
         )
-        self._transfers: set[asyncio.Task[None]] = set()
         self.replacements = Replacements(self)
-        self._removal = Removal(
+        self.removal = Removal(
             self.node, self.transport, self._end_requests, on_removed, self.call_later
         )
-        self._stopping = False
+        self.is_stopping = False
         # Pending `call_later` callbacks, by sequence number. Timers refer to this dict instead of
         # to the callbacks, so that `close` can release every callback by clearing the dict.
         self._calls: dict[int, Callable[[], object]] = {}
@@ -206,11 +189,11 @@ class MemberServer:
         # Enable digest reports only after log replay, so that old digests are not reported again.
         self.applier.consistency_check.report = self._report_digest
         self._first_election.check()
-        self._readiness.start(lambda: self.before_ready(self._publish))
+        self.readiness.start(lambda: self.before_ready(self._publish))
         self._check_lag()
 
     def _check_lag(self) -> None:
-        if self._stopping:
+        if self.is_stopping:
             return
         self.call_later(CHECK_SECONDS, self._check_lag)
         if self.is_ready:
@@ -218,57 +201,22 @@ class MemberServer:
                 has_leader=not self.reasons((serving.NO_LEADER,)),
                 upload_bytes=self.transport.unconfirmed_bytes(self.node.core.leader),
             )
-        if self._lag.must_resign and self.is_leader:
-            # The previous leader has probably handed over because it is stopping.
-            successor = self._choose_successor(avoided=self.node.core.transferred_by)
-            if successor:
-                log.warning("moving the leadership to %x, because this member is behind", successor)
-                self.node.core.transfer_leadership(successor)
-                self._lag.on_resigned()
+        if self._lag.must_resign and self.is_leader and self.handover.resign_for_lag():
+            self._lag.on_resigned()
 
     async def transfer_leadership(self) -> None:
-        """Prepare to stop by handing leadership to a follower, if this member is the leader.
+        """Prepare to stop by handing leadership to a follower, if this member is the leader."""
+        self._begin_stop()
+        await self.handover.before_stop()
 
-        The healthy follower with the highest priority is chosen, and ties go to the most up-to-date
-        one. Requests are still served in the meantime.
-        """
-        self._stopping = True
+    def _begin_stop(self) -> None:
+        self.is_stopping = True
         self._first_election.stop()
-        self._priority.stop()
-        if self.is_leader and (successor := self._choose_successor()):
-            await self._transfer_to(successor)
-
-    def _choose_successor(self, avoided: int = 0) -> int:
-        """Return the best voter to take over, which is `avoided` only as a last resort, or 0."""
-        voters = self.node.core.configuration.voters
-        active = [
-            (follower != avoided, self._priority.rank(follower), progress.match_index, follower)
-            for follower, progress in sorted(self.node.core.status().followers.items())
-            if follower in voters
-            and progress.recent_active
-            and not progress.is_impaired
-            and self.transport.active_since(follower) is not None
-        ]
-        return max(active)[-1] if active else 0
-
-    async def _transfer_to(self, transferee: int) -> bool:
-        """Transfer leadership, and return whether `transferee` actually became the leader."""
-        try:
-            await self.node.transfer_leadership(
-                transferee, self.config.election_milliseconds / 1000
-            )
-        except (RaftError, TimeoutError) as error:
-            log.warning("could not transfer the leadership to %x: %s", transferee, error)
-            return False
-        leader = self.node.core.leader
-        log.info("transferred the leadership to %x", leader)
-        return leader == transferee
+        self.handover.priority.stop()
 
     def stop(self) -> None:
         """Fail all pending requests and stop all timers."""
-        self._stopping = True
-        self._first_election.stop()
-        self._priority.stop()
+        self._begin_stop()
         self._expiry.stop()
         self._snapshots.stop()
         self.pending.stop()
@@ -276,13 +224,13 @@ class MemberServer:
 
     def fail(self, error: BaseException) -> None:
         """Fail all pending and future requests with the error that stopped this member."""
-        self._stopping = True
-        self._priority.stop()
+        self.is_stopping = True
+        self.handover.priority.stop()
         self.failure = f"member {self.member_id:x} has failed: {error}"
         self._end_requests(f"etcdserver: {self.failure}")
 
     def _end_requests(self, cause: str) -> None:
-        self._readiness.end(cause)
+        self.readiness.end(cause)
         self.pending.end(cause)
 
     # --------------------------------------------------------------------------------- status
@@ -298,7 +246,7 @@ class MemberServer:
         found: list[str] = []
         if self.failure:
             found.append(serving.FAILED)
-        if not self._readiness.is_ready:
+        if not self.readiness.is_ready:
             found.append(serving.NOT_READY)
         if self.is_learner:
             found.append(serving.LEARNER)
@@ -315,6 +263,9 @@ class MemberServer:
         elif serving.NO_PROGRESS in selection and not core.can_commit:
             found.append(serving.NO_PROGRESS)
         return [reason for reason in selection if reason in found] if found else found
+
+    def _is_reachable(self, member_id: int) -> bool:
+        return member_id == self.member_id or self.transport.is_connected(member_id)
 
     def explain(self, reason: str) -> str:
         """Describe one of the current `reasons` for an operator."""
@@ -340,7 +291,7 @@ class MemberServer:
     @property
     def is_ready(self) -> bool:
         """Whether this member has caught up since it started, and is serving clients."""
-        return self._readiness.is_ready
+        return self.readiness.is_ready
 
     @property
     def is_saving_branch_start(self) -> bool:
@@ -348,24 +299,24 @@ class MemberServer:
 
     @property
     def was_removed(self) -> bool:
-        return self._removal.has_begun
+        return self.removal.has_begun
 
     @property
     def start_problem(self) -> str:
         """Why this member is not ready to serve clients yet."""
-        return self._readiness.reason
+        return self.readiness.reason
 
     @property
     def leader_problem(self) -> str:
         """Why this member cannot act as the leader: another member leads, or no member does."""
-        return self._readiness.leader_problem()
+        return self.readiness.leader_problem()
 
     def hold_readiness(self, reason: str) -> None:
         """Set the explanation that clients and the log get while `before_ready` is waiting."""
-        self._readiness.obstacle = reason
+        self.readiness.obstacle = reason
 
     def wait_ready(self, done: ReadDone) -> None:
-        self._readiness.wait(done)
+        self.readiness.wait(done)
 
     @property
     def raft_index(self) -> int:
@@ -421,61 +372,6 @@ class MemberServer:
         """Call `done` once this member has applied every write acknowledged by any member."""
         self.pending.read_index(done, client, request)
 
-    def add_member(
-        self,
-        peer_urls: Urls,
-        done: Done,
-        client: Client | None = None,
-        *,
-        is_learner: bool = False,
-    ) -> Member:
-        """Add a member with these peer URLs; `done` receives None or a MembershipError."""
-        added_at = self.wall_clock() // 1_000_000_000
-        # Without a salt, a member removed and re-added within one second would get its old ID.
-        salt = f"{self.member_id:x} {self.raft_index} "
-        new_id = member_id(peer_urls, salt, added_at_seconds=added_at)
-        if is_learner:
-            learner = AddLearner(new_id, peer_urls, self.config.max_learners)
-            self._change_members(learner, done, client)
-        else:
-            self._change_members(AddMember(new_id, "", peer_urls), done, client)
-        return Member(new_id, "", peer_urls, is_learner=is_learner)
-
-    def promote_member(self, member: int, done: Done, client: Client | None = None) -> None:
-        """Promote a learner to a voter; `done` receives None or a MembershipError."""
-        self._change_members(PromoteMember(member), done, client)
-
-    def remove_member(self, member: int, done: Done, client: Client | None = None) -> None:
-        """Remove a member permanently; `done` receives None or a MembershipError."""
-        if [listed.id for listed in self.cluster.in_order() if not listed.is_learner] == [member]:
-            done(LastMember(member))
-        else:
-            self._change_members(RemoveMember(member), done, client)
-
-    def replace_member(self, change: ReplaceMember, done: Done) -> None:
-        """Replace a lost member with a learner; `done` receives None or a MembershipError."""
-        self._change_members(change, done, None)
-
-    def update_member(
-        self, member: int, peer_urls: Urls, done: Done, client: Client | None = None
-    ) -> None:
-        """Replace a member's peer URLs; `done` receives None or a MembershipError."""
-        self.propose(UpdateMember(member, peer_urls), done, client=client)
-
-    def move_leader(self, transferee: int, done: Callable[[bool], None]) -> None:
-        """Transfer leadership to another voter, and call `done` with whether that succeeded.
-
-        This only works on the leader.
-        """
-
-        async def move() -> None:
-            done(transferee == self.member_id or await self._transfer_to(transferee))
-
-        # Keep a reference to the task, because the event loop only holds a weak one.
-        task = self._loop.create_task(move())
-        self._transfers.add(task)
-        task.add_done_callback(self._transfers.discard)
-
     def call_later(self, seconds: float, callback: Callable[[], object]) -> None:
         """Call `callback` in a later event-loop iteration, even if `seconds` is 0.
 
@@ -506,28 +402,6 @@ class MemberServer:
             return False
         return True
 
-    def _change_members(self, change: MemberChange, done: Done, client: Client | None) -> None:
-        if change.member_id == 0:
-            done(IdNotFound(0))  # No member has ID 0, and Raft would reject it as malformed.
-            return
-        if isinstance(change, (AddMember, AddLearner)) and len(self.cluster.removed) >= MAX_REMOVED:
-            done(TooManyRemoved(change.member_id))
-            return
-        if not self._is_understood(change, done):
-            return
-        if self.config.strict_reconfig_check:
-            peers = self.transport.peer_ids
-            connected = {
-                peer_id for peer_id in peers if self.transport.active_since(peer_id) is not None
-            }
-            try:
-                check_change(change, self.cluster.in_order(), connected | {self.member_id})
-                check_relay(change, self.cluster.members, self.member_id, self.transport)
-            except MembershipError as refusal:
-                done(refusal)
-                return
-        self.pending.propose_change(change, done, client)
-
     # ------------------------------------------------------------------------ internal commands
 
     def _publish(self) -> None:
@@ -536,7 +410,7 @@ class MemberServer:
         self.propose(command, self._on_published)
 
     def _on_published(self, result: Result) -> None:
-        if self._stopping or self._removal.has_begun:
+        if self.is_stopping or self.removal.has_begun:
             return
         if isinstance(result, EtcdError):
             if NO_ROOM not in result.cause:
@@ -544,7 +418,7 @@ class MemberServer:
             # Publishing failed, but this member has caught up. It can therefore serve reads, unless
             # it has since dropped its keys to install a snapshot.
             if not self.node.core.restoring:
-                self._readiness.open()
+                self.readiness.open()
             self.call_later(PUBLISH_SECONDS, self._publish)
             return
         self.is_published = True
@@ -557,7 +431,7 @@ class MemberServer:
         # Startup scripts wait for the message above (etcd 2) or the one below (etcd 3).
         log.info("published local member to cluster through raft")
         self._withdraw_skipped_urls()
-        self._readiness.open()
+        self.readiness.open()
         if self.config.initial_cluster_state == AUTO:
             request_promotion(self)
 
@@ -572,7 +446,7 @@ class MemberServer:
                 log.warning("cannot withdraw a peer URL whose port is in use: %s", error)
 
         if urls := tuple(url for url in own.peer_urls if url not in self.config.skipped_urls):
-            self.update_member(self.member_id, urls, report)
+            self.member_changes.update(self.member_id, urls, report)
         else:
             report("it is the only one; free the port, or use pyetcdctl member update")
 
@@ -645,8 +519,8 @@ class MemberServer:
             self.on_leading()
 
     def _leave(self) -> None:
-        if not self._stopping:
-            self._removal.begin()
+        if not self.is_stopping:
+            self.removal.begin()
 
     # ----------------------------------------------------------------------------- raft events
 
@@ -656,82 +530,13 @@ class MemberServer:
             self._lag.on_leading()
         self.pending.on_leader_changed(leadership.leader)
         self.leaders.note(leadership.term, leadership.leader)
-        self._readiness.on_leader(leadership.leader)
-        self._priority.on_leadership()
+        self.readiness.on_leader(leadership.leader)
+        self.handover.priority.on_leadership()
         if leadership.leader != 0:
             self.leader_since = self._loop.time()
             self.leader_changes += 1
         if self.observer is not None:
             self._loop.call_soon(self.observer.on_leadership, leadership)
-
-    def on_envelopes(self, envelopes: list[Envelope]) -> None:
-        # Use a finer clock than the event loop's, which only has millisecond resolution.
-        now = time.monotonic()
-        if self.observer is not None:
-            self._loop.call_soon(self.observer.on_envelopes, envelopes)
-        # Deliver the messages before updating statistics, so that waiting clients are not delayed.
-        self.node.receive(envelopes)
-        traffic = self.traffic
-        for envelope in envelopes:
-            message = envelope.message
-            if isinstance(message, AppendResponse):
-                traffic.on_append_acknowledged(envelope.sender, message.match_index, now)
-            elif isinstance(message, Append):
-                size_bytes = sum([len(entry.data) for entry in message.entries])
-                traffic.on_append_received(size_bytes, now)
-
-    def on_unreachable(self, peer_id: int) -> None:
-        self.node.report_unreachable(peer_id)
-        self._check_leader(peer_id)
-
-    def on_reachable(self, peer_id: int) -> None:
-        # Container startup scripts wait for this message.
-        log.info("established TCP streaming connection with remote peer %x", peer_id)
-        self._readiness.on_reachable(peer_id)
-        self.node.report_reachable(peer_id)
-
-    def on_receiving(self, peer_id: int) -> None:
-        self.node.report_receiving(peer_id)
-
-    def on_stream_lost(self, peer_id: int) -> None:
-        self._check_leader(peer_id)
-
-    def _is_reachable(self, member_id: int) -> bool:
-        return member_id == self.member_id or self.transport.is_connected(member_id)
-
-    def _check_leader(self, peer_id: int) -> None:
-        """Trigger an election if the connections to and from the leader are both lost.
-
-        Both break when the leader's process exits. If one is still open, the leader is running.
-        """
-        if (
-            peer_id == self.node.core.expected_leader
-            and self.transport.active_since(peer_id) is None
-            and not self.transport.hears(peer_id)
-        ):
-            self.node.report_leader_lost()
-
-    def on_rejected(self, peer_id: int, error: PeerRejected) -> None:
-        if isinstance(error, MemberRemoved):
-            if not self._stopping:
-                self._removal.on_refused()
-            return
-        reason = without_credentials(str(error))
-        is_list_of_flags = self.member_id in self.cluster.members and not self.cluster.client_urls()
-        if flags := name_flags(reason, is_list_of_flags=is_list_of_flags):
-            log.warning("member %x refuses connections: %s", peer_id, flags)
-            reason += f"; {flags}"
-        self._readiness.on_rejected(peer_id, reason)
-        if CLUSTER_MISMATCH in reason:
-            # Container startup scripts look for this field to decide that the member must rejoin.
-            log.warning(
-                "request sent was ignored by remote peer %x due to cluster ID mismatch",
-                peer_id,
-                extra={"fields": {"error": CLUSTER_MISMATCH}},
-            )
-
-    def on_snapshot_sent(self, peer_id: int, *, delivered: bool) -> None:
-        self.node.report_snapshot(peer_id, delivered)
 
 
 def _call(calls: dict[int, Callable[[], object]], number: int) -> None:

@@ -238,9 +238,9 @@ class Etcd:
 
         def change() -> None:
             if learner:
-                server.promote_member(learner, done)
+                server.member_changes.promote(learner, done)
             else:
-                server.add_member((url,), done, is_learner=True)
+                server.member_changes.add((url,), done, is_learner=True)
 
         def done(result: object) -> None:
             self.world.count(f"changes of learners: {type(result).__name__}")

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final
 
+from pyetcd.server.peer_events import PeerEvents
 from pyetcd.server.requests.request_ids import peek_request_id
 from pyetcd.server.server import MemberServer
 from raft import ConfigChange, Core, DiskDurations, Leadership, Stopped
@@ -96,7 +97,7 @@ class SimulatedPeers:
         self.removed: set[int] = set()
         self._process = process
         self._directory = directory
-        self._server = server
+        self.events = PeerEvents(server)
         self.urls: dict[int, list[str]] = {}
         process.knows = self._knows
         process.later(_DIAL_US, self._dial)
@@ -166,7 +167,7 @@ class SimulatedPeers:
             return False
         if self._directory.is_removed_by(own, peer_id):
             error = MemberRemoved(f"{own:x} was removed")
-            tell = partial(self._server.on_rejected, peer_id, error)
+            tell = partial(self.events.on_rejected, peer_id, error)
             self._process.later(0, tell)
             return False
         return True

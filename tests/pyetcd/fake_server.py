@@ -135,17 +135,20 @@ class FakeServer:
     ) -> None:
         self.waiting.append(done)
 
-    def add_member(self, peer_urls: Urls, done: Done, client: object = None) -> Member:
+    @property
+    def member_changes(self) -> "FakeServer":
+        """This object also stands in for `MemberChanges`."""
+        return self
+
+    def add(self, peer_urls: Urls, done: Done, client: object = None) -> Member:
         self.changes.append(("add", THIRD.id, peer_urls))
         self.waiting.append(done)
         return Member(THIRD.id, "", peer_urls)
 
-    def remove_member(self, member: int, done: Done, client: object = None) -> None:
+    def remove(self, member: int, done: Done, client: object = None) -> None:
         self.changes.append(("remove", member, ()))
         self.waiting.append(done)
 
-    def update_member(
-        self, member: int, peer_urls: Urls, done: Done, client: object = None
-    ) -> None:
+    def update(self, member: int, peer_urls: Urls, done: Done, client: object = None) -> None:
         self.changes.append(("update", member, peer_urls))
         self.waiting.append(done)

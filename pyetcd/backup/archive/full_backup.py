@@ -21,10 +21,11 @@ from pyetcd.backup.etcd.files import open_snapshot_file
 from pyetcd.backup.reading import NoObserver, Progress, read, unreadable
 from pyetcd.base.bbolt import Database
 from pyetcd.base.scheduler import finish
-from pyetcd.server.apply import Applier, decode_head, encode_head
+from pyetcd.server.apply import Applier
 from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.server import MemberServer
+from pyetcd.server.snapshot_head import decode_head, encode_head
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.alarms import decode_alarms, encode_alarms
 from pyetcd.v3.machine.database import (

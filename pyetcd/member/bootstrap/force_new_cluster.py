@@ -15,10 +15,10 @@ from pyetcd.member.bootstrap.new_cluster import ASK_SECONDS
 from pyetcd.member.bootstrap.remote import Network, running_clusters
 from pyetcd.moved import logger_name
 from pyetcd.server import commands
-from pyetcd.server.apply import decode_head
 from pyetcd.server.branches.ancestry import FORCED, Ancestry, find_ancestry
 from pyetcd.server.branches.revision_floor import JUMPED, Bump, floor_at
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.snapshot_head import decode_head
 from pyetcd.server.startup.identity import BootstrapError, Identity
 
 log = logging.getLogger(logger_name(__name__))

@@ -43,10 +43,11 @@ from typing import Final, NamedTuple, Protocol
 from pyetcd.config import Config
 from pyetcd.moved import logger_name
 from pyetcd.server.apply import Applier
+from pyetcd.server.cluster.member_changes import MemberChanges
 from pyetcd.server.cluster.membership import IdNotFound, LearnerNotReady, Membership, member_id
 from pyetcd.server.commands import ReplaceMember
 from pyetcd.server.interfaces import Peers
-from pyetcd.server.requests.waiters import Done, Result
+from pyetcd.server.requests.waiters import Result
 
 log = logging.getLogger(logger_name(__name__))
 
@@ -104,6 +105,7 @@ class LocalMember(Protocol):
     cluster_id: int
     applier: Applier
     transport: Peers
+    member_changes: MemberChanges
     is_learner: bool
 
     @property
@@ -114,8 +116,6 @@ class LocalMember(Protocol):
     def leader_problem(self) -> str: ...
     @property
     def was_removed(self) -> bool: ...
-    def replace_member(self, change: ReplaceMember, done: Done) -> None: ...
-    def promote_member(self, member: int, done: Done) -> None: ...
     def call_later(self, seconds: float, callback: Callable[[], object]) -> None: ...
 
 
@@ -172,7 +172,7 @@ class Replacements:
             except ValueError as error:
                 return f"{LATER}{error}"
             self._adding = new_id
-            server.replace_member(change, self._on_changed)
+            server.member_changes.replace(change, self._on_changed)
         return ACCEPTED
 
     def _on_changed(self, result: Result) -> None:
@@ -200,4 +200,4 @@ def request_promotion(server: LocalMember) -> None:
             server.call_later(RETRY_SECONDS, retry)
 
     if server.is_learner and not server.was_removed:
-        server.promote_member(server.member_id, done)
+        server.member_changes.promote(server.member_id, done)

@@ -70,7 +70,7 @@ class Members:
             else:
                 self._fail(request, "adding member", result)
 
-        member = self._server.add_member(peer_urls, done, request)
+        member = self._server.member_changes.add(peer_urls, done, request)
 
     def put(self, request: Request) -> None:
         """Handle PUT: change the peer URLs of a member."""
@@ -80,14 +80,14 @@ class Members:
         peer_urls = self._read_peer_urls(request)
         if peer_urls is not None:
             done = partial(self._updated, request, member)
-            self._server.update_member(member, peer_urls, done, request)
+            self._server.member_changes.update(member, peer_urls, done, request)
 
     def delete(self, request: Request) -> None:
         """Handle DELETE: remove a member permanently."""
         member = self._read_id(request)
         if member is not None:
             done = partial(self._removed, request, member)
-            self._server.remove_member(member, done, request)
+            self._server.member_changes.remove(member, done, request)
 
     # ------------------------------------------------------------------------ results of changes
 

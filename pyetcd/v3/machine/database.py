@@ -35,8 +35,8 @@ from pyetcd.protocol.messages.auth import User as StoredUser
 from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.protocol.messages.storage import StoredLease
 from pyetcd.protocol.messages.wire import read_text
-from pyetcd.server.apply import SNAPSHOT_FORMAT
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.snapshot_head import SNAPSHOT_FORMAT
 from pyetcd.server.tables import Table
 from pyetcd.v3.machine.users import Permission, User, V3Auth
 from pyetcd.v3.store import FrozenStore, Store

@@ -53,22 +53,30 @@ class ClusterService(WaitingService):
 
         def add(done: Done) -> None:
             is_learner = request.isLearner
-            added.append(self.server.add_member(peer_urls, done, call, is_learner=is_learner))
+            added.append(
+                self.server.member_changes.add(peer_urls, done, call, is_learner=is_learner)
+            )
 
         self.accepted(await until(add))
         return api.MemberAddResponse(self._header(), _message(added[0]), self._members())
 
     async def member_promote(self, request: api.MemberPromoteRequest, call: Call) -> Message:
-        self.accepted(await until(partial(self.server.promote_member, request.ID, client=call)))
+        self.accepted(
+            await until(partial(self.server.member_changes.promote, request.ID, client=call))
+        )
         return api.MemberPromoteResponse(self._header(), self._members())
 
     async def member_update(self, request: api.MemberUpdateRequest, call: Call) -> Message:
-        update = partial(self.server.update_member, request.ID, _read_urls(request.peerURLs))
+        update = partial(
+            self.server.member_changes.update, request.ID, _read_urls(request.peerURLs)
+        )
         self.accepted(await until(partial(update, client=call)))
         return api.MemberUpdateResponse(self._header(), self._members())
 
     async def member_remove(self, request: api.MemberRemoveRequest, call: Call) -> Message:
-        self.accepted(await until(partial(self.server.remove_member, request.ID, client=call)))
+        self.accepted(
+            await until(partial(self.server.member_changes.remove, request.ID, client=call))
+        )
         return api.MemberRemoveResponse(self._header(), self._members())
 
     def refusal(self, result: Result) -> V3Error | None:

@@ -149,6 +149,6 @@ class MaintenanceService(WaitingService):
         transferee = server.cluster.members.get(request.targetID)
         if transferee is None or transferee.is_learner:
             raise V3Error(*BAD_TRANSFEREE)
-        if not await until(partial(server.move_leader, transferee.id)):
+        if not await until(partial(server.handover.move_leader, transferee.id)):
             raise V3Error(*TRANSFER_TIMED_OUT)
         return api.MoveLeaderResponse()

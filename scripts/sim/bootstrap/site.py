@@ -159,7 +159,7 @@ class Site:
             leader = self.leader.server if self.leader is not None else None
             assert leader is not None, "there is no leader"
             result: asyncio.Future[object] = self._loop.create_future()
-            added = leader.add_member((machine.url,), result.set_result)
+            added = leader.member_changes.add((machine.url,), result.set_result)
             if await result is None:
                 return added.id
             await asyncio.sleep(1)

@@ -143,7 +143,7 @@ class _Run:
         chosen = _server(self._machines[self._case.leader])
         while not chosen.is_leader:
             if (leader := self._leader()) is not None:
-                _server(leader).move_leader(chosen.member_id, lambda _: None)
+                _server(leader).handover.move_leader(chosen.member_id, lambda _: None)
             await asyncio.sleep(0.3)
         await asyncio.sleep(1.5)
         if self._case.condition == STALE:

@@ -147,7 +147,7 @@ async def test_members_on_one_machine_can_connect_through_unix_sockets(
 
     first = await world.start(0, *flags(0))
     added: list[object] = []
-    first.server.add_member((urls[1],), added.append)
+    first.server.member_changes.add((urls[1],), added.append)
     await world.until(lambda: bool(added))
     second = await world.start(1, *flags(1), "-initial-cluster-state", "existing")
     assert (await world.ask("PUT", "/v2/keys/k", "value=v", number=1))[0] == 201
@@ -189,7 +189,7 @@ async def test_member_starts_with_an_invalid_peer_url_in_its_log(tmp_path: Path)
     world = World(tmp_path)
     member = await world.start()
     added: list[object] = []
-    member.server.add_member(("http://a..b:80",), added.append)
+    member.server.member_changes.add(("http://a..b:80",), added.append)
     await world.until(lambda: bool(added))
     await member.stop()
     # It serves no clients, because the other member is missing for a majority.

@@ -9,14 +9,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from pyetcd.base.scheduler import SLICE_SECONDS
-from pyetcd.server import apply
-from pyetcd.server.apply import (
-    FEATURE_FORMAT,
-    MAX_OLD_FLOOR,
-    SNAPSHOT_FORMAT,
-    decode_head,
-    encode_head,
-)
+from pyetcd.server.branches.first_revision import MAX_OLD_FLOOR
 from pyetcd.server.branches.revision_floor import Bump
 from pyetcd.server.cluster.membership import (
     IdExists,
@@ -44,6 +37,7 @@ from pyetcd.server.commands import (
     encode,
 )
 from pyetcd.server.requests.waiters import PermissionsChanged
+from pyetcd.server.snapshot_head import FEATURE_FORMAT, SNAPSHOT_FORMAT, decode_head, encode_head
 from pyetcd.v2.commands import (
     CompareAndSwap,
     CreateUser,
@@ -347,7 +341,7 @@ def test_first_use_of_the_newest_version_is_recorded_in_snapshots(monkeypatch) -
     chunks, other = list(world.applier.capture()), World()
     with pytest.raises(UnknownFormat, match="newer release of pyetcd, because log entry 4 used Re"):
         other.applier.restore(META, chunks)
-    monkeypatch.setattr(apply, "COMMAND_VERSION", COMMAND_VERSION + 2)
+    monkeypatch.setattr("pyetcd.server.snapshot_head.COMMAND_VERSION", COMMAND_VERSION + 2)
     other.applier.restore(META, chunks)
     assert other.applier.cluster.used_feature == record
 

@@ -20,7 +20,7 @@ def remove(
     cluster: SimulatedCluster, through: SimulatedMember, removed: SimulatedMember
 ) -> list[object]:
     results: list[object] = []
-    through.server.remove_member(removed.process.server_id, results.append)
+    through.server.member_changes.remove(removed.process.server_id, results.append)
     return results
 
 
@@ -28,7 +28,7 @@ def remove(
 def test_added_member_joins():
     cluster = SimulatedCluster()
     server, results = cluster.leader.server, []
-    added = server.add_member(("http://new:1",), results.append)
+    added = server.member_changes.add(("http://new:1",), results.append)
     cluster.run(3)
     assert results == [None]
     new = cluster.member(added.id)
@@ -43,10 +43,10 @@ def test_member_is_reached_at_its_new_url():
     cluster = SimulatedCluster()
     results: list[object] = []
     for member in cluster.followers:
-        cluster.leader.server.update_member(
+        cluster.leader.server.member_changes.update(
             member.process.server_id, (f"http://moved:{member.process.server_id}",), results.append
         )
-    cluster.leader.server.update_member(99, ("http://none:1",), results.append)
+    cluster.leader.server.member_changes.update(99, ("http://none:1",), results.append)
     cluster.run(0.4)  # The simulation may take a tick to apply each entry.
     assert results[:2] == [None, None]
     assert isinstance(results[2], IdNotFound)
@@ -60,9 +60,9 @@ def test_member_is_reached_at_its_new_url():
 def test_refused_change_returns_etcds_error():
     cluster = SimulatedCluster(1)
     server, results = cluster.leader.server, []
-    server.add_member(server.cluster.members[1].peer_urls, results.append)
-    server.remove_member(1, results.append)
-    server.remove_member(99, results.append)
+    server.member_changes.add(server.cluster.members[1].peer_urls, results.append)
+    server.member_changes.remove(1, results.append)
+    server.member_changes.remove(99, results.append)
     cluster.run(0.1)
     assert {type(result) for result in results} == {PeerUrlExists, LastMember, IdNotFound}
 
@@ -73,7 +73,7 @@ def test_strict_check_refuses_members_while_others_have_not_started(strict: bool
     cluster = SimulatedCluster(load=Load(strict_reconfig_check=strict))
     results: list[object] = []
     for number in range(3):
-        cluster.leader.server.add_member((f"http://new:{number}",), results.append)
+        cluster.leader.server.member_changes.add((f"http://new:{number}",), results.append)
         cluster.run(0.02)
     assert results[:2] == [None, None]
     assert isinstance(results[2], NotEnoughStartedMembers if strict else type(None))
@@ -166,7 +166,9 @@ def test_member_removed_while_offline_shuts_down(caplog: pytest.LogCaptureFixtur
 def test_other_peer_rejections_do_not_stop_a_member():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
-    member.server.on_rejected(cluster.leader.process.server_id, PeerRejected("another cluster"))
+    member.server.transport.events.on_rejected(
+        cluster.leader.process.server_id, PeerRejected("another cluster")
+    )
     cluster.run(5)
     assert not member.process.ended
 
@@ -176,7 +178,7 @@ def test_restored_member_connects_to_members_it_did_not_know():
     cluster = SimulatedCluster(load=Load(snapshot_count=5), catch_up_entries=0)
     member, other = cluster.followers
     cluster.isolate(member)
-    added = cluster.leader.server.add_member(("http://new:1",), lambda _: None)
+    added = cluster.leader.server.member_changes.add(("http://new:1",), lambda _: None)
     cluster.run(3)
     remove(cluster, cluster.leader, other)
     cluster.run(3)

@@ -60,7 +60,7 @@ def test_in_flight_membership_change_survives_a_leader_change():
     cluster = SimulatedCluster()
     member, other = cluster.followers
     results: list[object] = []
-    member.server.remove_member(other.process.server_id, results.append)
+    member.server.member_changes.remove(other.process.server_id, results.append)
     cluster.kill(cluster.leader)
     cluster.run(5)
     assert results == [None]
@@ -98,7 +98,7 @@ def test_write_is_not_retried_after_its_client_has_disconnected(was_proposed: bo
     results: list[object] = []
     for call in calls:
         member.server.propose(enqueue(), results.append, client=call)
-    member.server.add_member(("http://new:1",), results.append, calls[0])
+    member.server.member_changes.add(("http://new:1",), results.append, calls[0])
     if was_proposed:
         cluster.kill(cluster.leader)
     calls[0].has_left = True
@@ -207,7 +207,7 @@ def test_membership_change_during_another_one_is_retried():
     cluster = SimulatedCluster()
     results: list[object] = []
     for number in (1, 2):
-        cluster.leader.server.add_member((f"http://new:{number}",), results.append)
+        cluster.leader.server.member_changes.add((f"http://new:{number}",), results.append)
     cluster.run(3)
     assert results == [None, None]
 
@@ -219,9 +219,9 @@ def test_promotion_of_a_learner_without_data_is_refused_at_once():
     lost = cluster.followers[0]
     cluster.kill(lost)
     change = ReplaceMember(0xABC, lost.process.server_id, COMMAND_VERSION)
-    server.replace_member(change, results.append)
+    server.member_changes.replace(change, results.append)
     cluster.run(0.5)
-    server.promote_member(0xABC, results.append)
+    server.member_changes.promote(0xABC, results.append)
     cluster.run(0.1)
     assert [type(result) for result in results] == [type(None), LearnerNotReady]
 
@@ -476,7 +476,7 @@ def test_stopped_server_responds_to_all_pending_requests():
     waiting = [propose(member, put("/a")), read(member)]
     member.server.stop()
     late: list[list[object]] = [propose(member, put("/a")), read(member), []]
-    member.server.remove_member(1, late[-1].append)
+    member.server.member_changes.remove(1, late[-1].append)
     cluster.run(0.01)
     for (error,) in waiting + late:
         assert error.cause == "etcdserver: server stopped"

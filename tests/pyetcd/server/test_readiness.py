@@ -197,7 +197,7 @@ def test_initial_member_with_a_different_token_reports_why_peers_reject_it():
     cluster.isolate(member)
     read = stale_read(cluster, member)
     refusal = PeerRejected("member 2 at http://b:1 refuses this member: cluster ID mismatch")
-    member.server.on_rejected(2, refusal)
+    member.server.transport.events.on_rejected(2, refusal)
     cluster.run(PATIENCE_SECONDS + 0.1)
     assert read.ended == (
         UNAVAILABLE,
@@ -215,7 +215,7 @@ def test_lagging_member_does_not_blame_its_flags_for_a_replaced_member(
     refusal = PeerRejected("member 2 at http://b:1 refuses this member: member ID mismatch")
     # Without client URLs, the members can be those of the flag.
     member.server.cluster.publish(member.process.server_id, "a", ("http://a:1",), 1)
-    member.server.on_rejected(2, refusal)
+    member.server.transport.events.on_rejected(2, refusal)
     assert "-initial-cluster" not in caplog.text
 
 
@@ -224,7 +224,9 @@ def test_rejection_by_a_replaced_member_does_not_delay_readiness():
     cluster = SimulatedCluster()
     member = restart_behind(cluster)
     cluster.isolate(member)
-    member.server.on_rejected(77, PeerRejected("77 refuses this member: member ID mismatch"))
+    member.server.transport.events.on_rejected(
+        77, PeerRejected("77 refuses this member: member ID mismatch")
+    )
     cluster.run(PATIENCE_SECONDS + 0.1)
     assert "it is waiting for a quorum" in member.server.start_problem
 
@@ -236,10 +238,10 @@ def test_refusal_is_forgotten_once_the_member_accepts_a_connection():
     cluster.isolate(member)
     peer = cluster.leader.process.server_id
     for _ in range(2):
-        member.server.on_rejected(peer, PeerRejected("member ID mismatch"))
+        member.server.transport.events.on_rejected(peer, PeerRejected("member ID mismatch"))
         cluster.run(PATIENCE_SECONDS + 0.1)
         assert "member ID mismatch" in member.server.start_problem
-        member.server._readiness.on_reachable(peer)
+        member.server.readiness.on_reachable(peer)
         cluster.run(PATIENCE_SECONDS + 0.1)
         assert "it is waiting for a quorum" in member.server.start_problem
 

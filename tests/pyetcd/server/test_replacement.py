@@ -95,7 +95,7 @@ def test_failed_replacement_is_retried_after_two_seconds(monkeypatch: pytest.Mon
     leader, lost = cluster.leader, cluster.followers[0]
     cluster.kill(lost)
     error = RaftInternal("the disk is full")
-    monkeypatch.setattr(leader.server, "replace_member", lambda _, done: done(error))
+    monkeypatch.setattr(leader.server.member_changes, "replace", lambda _, done: done(error))
     for _ in range(2):
         assert ask(leader, lost) == ACCEPTED
         cluster.run(1.9)
@@ -204,10 +204,11 @@ class Learner:
 
     def __init__(self, *results: Exception | None) -> None:
         self.results = [*results]
+        self.member_changes = self
         self.is_learner, self.was_removed = True, False
         self.pauses: list[float] = []
 
-    def promote_member(self, member: int, done) -> None:
+    def promote(self, member: int, done) -> None:
         assert member == NEW_ID
         done(self.results.pop(0))
 

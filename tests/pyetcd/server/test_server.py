@@ -41,7 +41,7 @@ def test_leader_counts_as_lost_only_when_both_connections_are_down(has_stopped: 
     member.server.node.report_leader_lost = lambda: reports.append(None)
     if has_stopped:
         cluster.kill(leader)
-    member.server.on_stream_lost(leader.process.server_id)
+    member.server.transport.events.on_stream_lost(leader.process.server_id)
     cluster.run(0.1)
     assert len(reports) == has_stopped
 
@@ -190,6 +190,6 @@ def test_parts_of_a_large_message_prevent_an_election():
     member.node.report_receiving = member.node.core.report_receiving
     cluster.isolate(leader)
     for _ in range(50):
-        member.on_receiving(leader.server.member_id)
+        member.transport.events.on_receiving(leader.server.member_id)
         cluster.run(0.1)
     assert member.node.core.leader == leader.server.member_id

@@ -310,7 +310,7 @@ async def test_cluster_keeps_running_if_another_one_lists_its_machine_by_mistake
             machine.start()
         assert await site.wait(lambda: all(machine.is_voter for machine in others))
         if mistake == "member add":
-            server(others[0]).add_member((first.url,), lambda _: None, is_learner=True)
+            server(others[0]).member_changes.add((first.url,), lambda _: None, is_learner=True)
         site.reconnect()
         await asyncio.sleep(SPLIT_SECONDS)
         assert len(server(others[0]).cluster.members) == 3
@@ -441,7 +441,7 @@ async def test_removed_member_keeps_its_data_and_stays_down(tmp_path: Path) -> N
     async with Site(tmp_path, 3) as site:
         await site.settle()
         leader, removed, _ = roles(site)
-        server(leader).remove_member(server(removed).member_id, lambda _: None)
+        server(leader).member_changes.remove(server(removed).member_id, lambda _: None)
         await asyncio.sleep(10)
         assert removed.server is None
         assert not removed.errors

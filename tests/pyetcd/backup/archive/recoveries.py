@@ -277,7 +277,7 @@ class Recoveries:
     async def _add_member(self, machine: Machine) -> None:
         await asyncio.sleep(6)  # A leader refuses until all members have been up for a while.
         added = asyncio.get_running_loop().create_future()
-        self.site.leader.server.add_member((machine.url,), added.set_result)
+        self.site.leader.server.member_changes.add((machine.url,), added.set_result)
         assert await added is None, added
         await self._start([machine])
 

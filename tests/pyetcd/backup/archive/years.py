@@ -203,7 +203,7 @@ class Years:
         for machine in others:
             await asyncio.sleep(6)
             added = asyncio.get_running_loop().create_future()
-            site.leader.server.add_member((machine.url,), added.set_result)
+            site.leader.server.member_changes.add((machine.url,), added.set_result)
             assert await added is None
             await site.start(only=[machine])
 

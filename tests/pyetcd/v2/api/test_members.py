@@ -128,7 +128,7 @@ def test_post_that_times_out_is_500(error, caplog):
 def test_immediately_rejected_post_gets_a_response():
     client = Client()
     error = NotEnoughStartedMembers(0xC)
-    client.server.add_member = lambda _, done, _client: done(error)
+    client.server.member_changes.add = lambda _, done, _client: done(error)
     assert message(client.ask("POST", "/v2/members", URLS)) == (500, "Internal Server Error")
 
 

@@ -72,9 +72,14 @@ class Server:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Transfer leadership, complete the requests in flight, and close the files."""
-        await self._member.stop()
-        self._close(None)
+        """Transfer leadership, complete the requests in flight, and close the files.
+
+        If the task is cancelled meanwhile, this continues in the background.
+        """
+        try:
+            await self._member.stop()
+        finally:
+            self._close(None)
 
     async def wait_ready(self) -> None:
         """Wait until the member is ready to serve clients, which requires a quorum.

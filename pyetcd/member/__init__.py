@@ -1,6 +1,8 @@
-"""Assembles, starts and stops one member. Begin with `member.py`.
+"""Assembles, starts and stops one member. Begin with `assembly.py`.
 
-member.py            builds the components in order, and stops them
+assembly.py          builds the components in order
+member.py            starts and stops them in a real process
+environment.py       what tests and the simulation replace
 bootstrap/           decides how the member starts: restart, bootstrap or join
 listeners.py         what each port serves
 pages.py             the table of public pages: health, metrics, debugging and the web UI
@@ -10,7 +12,8 @@ repairing_member.py  restarts a member whose data turns out to be outdated
 """
 
 from pyetcd.member.bootstrap import FIRST_TIME, first_entries
-from pyetcd.member.member import PRODUCTION, Die, Environment, Member, RunningMember, storage_of
+from pyetcd.member.environment import PRODUCTION, Environment
+from pyetcd.member.member import Die, Member, RunningMember, storage_of
 
 __all__ = [
     "RunningMember",

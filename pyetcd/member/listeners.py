@@ -2,46 +2,25 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
-from functools import partial
 from socket import socket
-from typing import Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 
 from pyetcd import ui
-from pyetcd.audit.log import AuditLog
 from pyetcd.base.certificates.tls import Certificates
 from pyetcd.base.parsers.urls import address, is_secure
-from pyetcd.base.passwords import Bcrypt
-from pyetcd.base.system import real_time as time
 from pyetcd.base.system.process import descriptor_limit
 from pyetcd.config import Config
 from pyetcd.http import Handler, Limits, Listener, Router, bind, cors, not_found
 from pyetcd.http.ports import Port, bind_urls, serve
 from pyetcd.member import pages
-from pyetcd.member.bootstrap.branch_start import BranchStart
-from pyetcd.member.bootstrap.restored_peers import RestoredPeers
 from pyetcd.member.pages import Ports
-from pyetcd.monitoring.cluster_health import ClusterHealth
-from pyetcd.monitoring.disk_probes import ScrapeProbes
-from pyetcd.monitoring.health_checks import HealthChecks
-from pyetcd.monitoring.metric import Collect
-from pyetcd.monitoring.metrics import server_metrics
-from pyetcd.monitoring.pages import Pages
-from pyetcd.monitoring.prometheus import MetricsPage
-from pyetcd.monitoring.report import Reporter
-from pyetcd.monitoring.rollback import RollbackPage
-from pyetcd.monitoring.tolerance import tolerance_metrics
 from pyetcd.moved import logger_name
-from pyetcd.protocol.open_access import V3_IS_OPEN
-from pyetcd.server.cluster.peer_pages import Get
 from pyetcd.server.server import MemberServer
 from pyetcd.v2.api import V2Api
-from pyetcd.v2.shared_root import SharedRoot
-from pyetcd.v2.state import V2State
 from pyetcd.v3.api import V3Api
-from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.transport.call import Methods
+from pyetcd.v3.machine.users import V3Auth
 from raft.transport import Transport
 
 log = logging.getLogger(logger_name(__name__))
@@ -82,96 +61,51 @@ class Listeners:
 
     def __init__(
         self,
-        config: Config,
         server: MemberServer,
-        v2: V2State,
-        v3: V3State,
-        member_metrics: Collect,
-        wrap_methods: Callable[[Methods], Methods],
-        get_from_peer: Get,
-        branch_start: BranchStart,
-        audit: AuditLog,
-        knows_users: Callable[[], bool],
+        v2_api: V2Api,
+        v3_api: V3Api,
+        auth: V3Auth,
+        handlers: Mapping[str, object],
+        on_crash: Callable[[BaseException], None] | None,
     ) -> None:
-        """Set up the APIs and routes. Raises OSError if the `--auth-token` key cannot be read."""
-        self._config = config
+        """Route the requests of each port. `handlers` are the owners of the pages in `pages.py`."""
+        self._config = config = server.config
         self._server = server
         self._announcing: asyncio.Task[None] | None = None
-        self.passwords = passwords = Bcrypt(rounds=config.bcrypt_cost)
-        v2_api = V2Api(
-            server,
-            v2,
-            passwords,
-            v3.auth,
-            lambda request: v3_api.is_root(request),
-            lambda request: v3_api.sender_of(request),
-            audit,
-            knows_users,
-        )
-        v2_access = v2_api.open_access if config.enable_v2 else str
-        self._v3_api = v3_api = V3Api(
-            server, v3, config, passwords, v2_access, wrap_methods, SharedRoot(v2.auth), audit
-        )
-        health = HealthChecks(server, v3.alarm_names)
 
-        def open_api() -> str:
-            if v3.auth.enabled:
-                return v2_access()
-            return V3_IS_OPEN if config.enable_v2 and v2.auth.enabled else ""
+        def create(handler: Handler, limits: Limits, **options: Any) -> Listener:
+            return Listener(
+                handler,
+                clock=lambda: server.wall_clock() / 1e9,
+                limits=limits,
+                on_crash=on_crash,
+                **options,
+            )
 
-        reporter = Reporter(server, v3.owned_alarms, member_metrics, open_api=open_api)
-        self._cluster_health = ClusterHealth(server, reporter, get_from_peer)
-        self._restored_peers = RestoredPeers(server, get_from_peer)
-        tolerance = partial(tolerance_metrics, server)
-        collectors = health.metrics, tolerance, v2_api.metrics, v3_api.metrics, member_metrics
-        metrics_page = MetricsPage(
-            server.call_later,
-            partial(server_metrics, server),
-            *collectors,
-            on_scrape=ScrapeProbes(server).on_scrape,
-        )
-        handlers: dict[str, object] = {
-            "info": Pages(server),
-            "health": health,
-            "cluster_health": self._cluster_health,
-            "rollback": RollbackPage(server),
-            "metrics": metrics_page,
-            "restored_peers": self._restored_peers,
-            "branch_start": branch_start,
-        }
         routes = [*v3_api.routes]
         routes += v2_api.routes if config.enable_v2 else v2_api.administration
-
-        def member_urls() -> list[str]:
-            return server.cluster.client_urls()
-
         other_paths: Handler = not_found
         if config.ui != "off":
-            handlers["files"] = ui.Files(member_urls, can_edit=config.ui == "edit")
-            handlers["live"] = ui.Live(server, [v2_api.activity, v3_api.activity])
             routes += v3_api.ui_routes
             other_paths = ui.greet
         routes += pages.routes(Ports.CLIENT, **handlers)
-        router = Router(cors.allow_options(routes, other_paths))
+        handler = cors.wrap(
+            Router(cors.allow_options(routes, other_paths)),
+            config.cors,
+            config.host_whitelist,
+            lambda: server.cluster.client_urls(),
+            lambda: auth.enabled,
+        )
         descriptors = descriptor_limit()
         limits = Limits(connections=max(descriptors - RESERVED_DESCRIPTORS, descriptors // 2))
         # Raise the default body limit if --max-request-bytes allows larger writes.
         largest = max(limits.body_bytes, v3_api.max_body_bytes)
         limits = limits._replace(body_bytes=largest, budget_bytes=config.connection_quota_bytes)
-        self._clients = Listener(
-            cors.wrap(
-                router, config.cors, config.host_whitelist, member_urls, lambda: v3.auth.enabled
-            ),
-            clock=time.time,
-            open_stream=v3_api.open_stream,
-            limits=limits,
-        )
-        self.budget = self._clients.budget
+        self.clients = create(handler, limits, open_stream=v3_api.open_stream)
+        self.budget = self.clients.budget
         few = Limits(connections=MAX_PAGE_CONNECTIONS, budget_bytes=_PAGE_BUDGET_BYTES)
-        metrics = Router(pages.routes(Ports.METRICS, **handlers))
-        self._metrics = Listener(metrics, clock=time.time, limits=few)
-        peers = Router(pages.routes(Ports.PEER, **handlers))
-        self._peers = Listener(peers, clock=time.time, limits=few)
+        self._metrics = create(Router(pages.routes(Ports.METRICS, **handlers)), few)
+        self._peers = create(Router(pages.routes(Ports.PEER, **handlers)), few)
 
     async def start(
         self, ports: BoundPorts, transport: Transport, certificates: Certificates
@@ -190,8 +124,8 @@ class Listeners:
         for url in urls:
             log.info("listening for peers on %s", url)
         # Start this listener even if it has no ports, because of `connect_client`.
-        await self._clients.start()
-        for listener, sockets in (self._clients, ports.clients), (self._metrics, ports.metrics):
+        await self.clients.start()
+        for listener, sockets in (self.clients, ports.clients), (self._metrics, ports.metrics):
             await serve(listener, sockets, certificates)
         for url in config.listen_client_urls:
             log.info("listening for client requests on %s", url)
@@ -204,8 +138,6 @@ class Listeners:
                 log.info("serving the web UI at %s/ui/", url)
         for url in config.listen_metrics_urls:
             log.info("serving metrics and health checks on %s", url)
-        self._v3_api.start()
-        self._restored_peers.start()
         self._announcing = asyncio.create_task(self._announce())
 
     async def _announce(self) -> None:
@@ -217,22 +149,19 @@ class Listeners:
             log.info("serving client traffic %s", text, extra={"fields": fields})
 
     def connect_client(self) -> asyncio.Protocol:
-        return cast(asyncio.Protocol, self._clients.connect())
+        return cast(asyncio.Protocol, self.clients.connect())
 
     def disconnect(self) -> None:
         """Close all client connections, but keep accepting new ones."""
-        self._clients.disconnect()
+        self.clients.disconnect()
 
     async def finish(self, grace_seconds: float) -> None:
         """Stop accepting clients, and wait for their requests to complete."""
-        await self._clients.close(grace_seconds=grace_seconds)
+        await self.clients.close(grace_seconds=grace_seconds)
 
     async def close(self) -> None:
         """Drop all connections."""
         if self._announcing is not None:
             self._announcing.cancel()
-        self._cluster_health.stop()
-        self._restored_peers.stop()
-        for listener in (self._clients, self._metrics, self._peers):
+        for listener in (self.clients, self._metrics, self._peers):
             await listener.close(grace_seconds=0)
-        self.passwords.close()

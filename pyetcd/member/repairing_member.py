@@ -12,7 +12,8 @@ from typing import Final
 
 import raft
 from pyetcd.config import AUTO, Config
-from pyetcd.member.member import PRODUCTION, Die, Environment, RunningMember, storage_of
+from pyetcd.member.environment import PRODUCTION, Environment
+from pyetcd.member.member import Die, RunningMember, storage_of
 from pyetcd.moved import logger_name
 
 log = logging.getLogger(logger_name(__name__))

@@ -164,6 +164,10 @@ class Observer(Protocol):
         """Handle a proposal from this member that was rejected before it reached any log."""
 
 
+def _ignore(*_: object) -> None:
+    pass
+
+
 class Applier:
     """The replicated state of one member.
 
@@ -173,7 +177,23 @@ class Applier:
       3. `time` is the cluster time of the last applied entry, and never decreases.
     """
 
-    def __init__(self, states: Sequence[ApiState], cluster: Membership, observer: Observer) -> None:
+    def __init__(
+        self,
+        states: Sequence[ApiState],
+        cluster: Membership,
+        observer: Observer,
+        *,
+        clock: Callable[[], float] = float,
+        slow_seconds: float = 0.1,
+        on_slow_apply: Callable[[Command, Proposal | None, float], None] = _ignore,
+        before_apply: Callable[[], object] = _ignore,
+        before_restore: Callable[[], object] = _ignore,
+    ) -> None:
+        """Only a running member passes the keyword arguments, unlike the tools that replay a log.
+
+        If a command takes over `slow_seconds` by `clock`, `on_slow_apply` receives it, its waiter
+        and the duration.
+        """
         self.states = states
         self.cluster = cluster
         # Where this cluster branched from its predecessor; None if it was bootstrapped empty
@@ -187,14 +207,11 @@ class Applier:
         self.waiters: dict[int, Proposal] = {}
         # The size of the latest snapshot written or restored, or 0 if there is none
         self.snapshot_bytes = 0
-        # To report slow commands, a member sets `clock` and the `on_slow_apply` callback, which
-        # receives the command, its waiter and the duration in seconds.
-        self.clock: Callable[[], float] = lambda: 0.0
-        # Commands that block the event loop for longer than this are reported.
-        self.slow_seconds = 0.1
-        self.on_slow_apply: Callable[[Command, Proposal | None, float], None] = lambda *_: None
-        self.before_apply: Callable[[], object] = lambda: None
-        self.before_restore: Callable[[], object] = lambda: None
+        self.clock = clock
+        self.slow_seconds = slow_seconds
+        self.on_slow_apply = on_slow_apply
+        self.before_apply = before_apply
+        self.before_restore = before_restore
         # The callbacks for some classes of commands, which receive a command, its user and result
         self.on_command: dict[type[Command], Callable[[Command, str, Result], None]] = {}
         # How long the last removal of expired keys took

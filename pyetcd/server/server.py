@@ -10,10 +10,9 @@ event-loop thread.
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.base.scheduler import Client, Scheduler
-from pyetcd.base.system import real_time as time
 from pyetcd.config import AUTO, Config
 from pyetcd.protocol.v2_errors import EtcdError, RaftInternal
 from pyetcd.server import serving
@@ -42,7 +41,7 @@ from pyetcd.server.leadership.handover import Handover
 from pyetcd.server.leadership.leader_changes import LeaderChanges
 from pyetcd.server.memory.budget import StateBudget
 from pyetcd.server.requests.proposals import Pending, ReadDone
-from pyetcd.server.requests.waiters import Done, Result
+from pyetcd.server.requests.waiters import Done, Proposal, Result
 from pyetcd.server.snapshots import MemberSnapshots
 from pyetcd.server.startup.first_election import FirstElection
 from pyetcd.server.startup.readiness import Readiness
@@ -67,6 +66,21 @@ PUBLISH_SECONDS: Final = 5.0
 Connect: TypeAlias = Callable[["MemberServer"], tuple[Peers, RaftNode]]
 
 
+class Hooks(NamedTuple):
+    """The calls from a server to the components that are built on top of it."""
+
+    before_apply: Callable[[], object]
+    before_restore: Callable[[], object]
+    # Called once this member has caught up. It becomes ready only after the callback has run.
+    before_ready: Callable[[Callable[[], None]], None]
+    # Called when this member has become the leader and applied all entries of earlier terms
+    on_leading: Callable[[], object]
+    # Must stop the member.
+    on_removed: Callable[[], None]
+    # Tells its callback whether full disks are the reason that writes cannot commit.
+    check_full_disks: Callable[[Callable[[bool], None]], None]
+
+
 class MemberServer:
     """One member of a cluster. Implements `apply.Observer`."""
 
@@ -78,18 +92,19 @@ class MemberServer:
         cluster: Membership,
         states: Sequence[ApiState],
         connect: Connect,
+        hooks: Hooks,
         *,
         known_members: Iterable[Member],
         wall_clock: Callable[[], int],
+        work_clock: Callable[[], float],
         first_request: int,
-        on_removed: Callable[[], None],
     ) -> None:
         """Create a server without starting it.
 
         `connect` receives the partially constructed server, and may only read its `applier`.
         `known_members` is the member list from this member's first start. A joining member has no
-        log yet, so it finds its peers there. `wall_clock` returns nanoseconds since the
-        epoch. `on_removed` must stop the member. See `RequestIds` for `first_request`.
+        log yet, so it finds its peers there. `wall_clock` returns nanoseconds since the epoch,
+        and `work_clock` the seconds by which work is divided. See `RequestIds` for `first_request`.
         """
         self.config = config
         self.member_id = member
@@ -98,7 +113,17 @@ class MemberServer:
         # Used for timestamps that clients see. No decision depends on the wall clock.
         self.wall_clock = wall_clock
         self.started_at = wall_clock()
-        self.applier = Applier(states, cluster, self)
+        self.hooks = hooks
+        self.applier = Applier(
+            states,
+            cluster,
+            self,
+            clock=work_clock,
+            slow_seconds=config.slow_apply_seconds,
+            on_slow_apply=self._on_slow_apply,
+            before_apply=hooks.before_apply,
+            before_restore=hooks.before_restore,
+        )
         self.traffic = Traffic()
         # Receives Raft events while the web UI is displaying this member; None otherwise.
         self.observer: RaftObserver | None = None
@@ -108,7 +133,7 @@ class MemberServer:
         self.is_learner = False
         self._loop = asyncio.get_running_loop()
         self.leaders = LeaderChanges(self._is_reachable, wall_clock, self._loop.time)
-        self.scheduler = Scheduler(self.call_later, time.perf_counter)
+        self.scheduler = Scheduler(self.call_later, work_clock)
         self.budget = StateBudget(config.quota_bytes, states, self._loop.time)
         self.transport, self.node = connect(self)
         self.pending = Pending(
@@ -125,9 +150,6 @@ class MemberServer:
             budget=self.budget,
             reasons=self.reasons,
         )
-        self.applier.clock = time.perf_counter
-        self.applier.slow_seconds = config.slow_apply_seconds
-        self.applier.on_slow_apply = self.pending.slow.on_slow_apply
         self.readiness = Readiness(
             member, self.pending, self.node, self.transport, lambda: self.applier.cluster
         )
@@ -157,7 +179,7 @@ class MemberServer:
         )
         self.replacements = Replacements(self)
         self.removal = Removal(
-            self.node, self.transport, self._end_requests, on_removed, self.call_later
+            self.node, self.transport, self._end_requests, hooks.on_removed, self.call_later
         )
         self.is_stopping = False
         # Pending `call_later` callbacks, by sequence number. Timers refer to this dict instead of
@@ -167,13 +189,6 @@ class MemberServer:
         self._is_closed = False
         # Whether this member has published its name and URLs since it started
         self.is_published = False
-        # Called when this member has become the leader and applied all entries of earlier terms
-        self.on_leading: Callable[[], object] = lambda: None
-        # Tells its callback whether full disks are the reason that writes cannot commit. The
-        # default knows only this member's disk; `monitoring.full_disks` also knows the others.
-        self.check_full_disks: Callable[[Callable[[bool], None]], None] = self._check_own_disk
-        # Called once this member has caught up. It becomes ready only after the callback has run.
-        self.before_ready: Callable[[Callable[[], None]], None] = lambda done: done()
         self.after_apply: list[Callable[[], object]] = []
         # Why this member has failed, or "" if it has not
         self.failure = ""
@@ -189,7 +204,7 @@ class MemberServer:
         # Enable digest reports only after log replay, so that old digests are not reported again.
         self.applier.consistency_check.report = self._report_digest
         self._first_election.check()
-        self.readiness.start(lambda: self.before_ready(self._publish))
+        self.readiness.start(lambda: self.hooks.before_ready(self._publish))
         self._check_lag()
 
     def _check_lag(self) -> None:
@@ -384,12 +399,14 @@ class MemberServer:
         self._loop.call_later(seconds, _call, self._calls, self._last_call)
 
     def close(self) -> None:
-        """Drop pending `call_later` callbacks, so that this member can be garbage-collected."""
+        """Stop, and drop the pending `call_later` callbacks, which refer to this member."""
+        self.stop()
         self._is_closed = True
         self._calls.clear()
 
-    def _check_own_disk(self, done: Callable[[bool], None]) -> None:
-        done(self.node.core.disk_full)
+    def check_full_disks(self, done: Callable[[bool], None]) -> None:
+        """Tell `done` whether full disks are the reason that writes cannot commit."""
+        self.hooks.check_full_disks(done)
 
     def _is_understood(self, command: Command, done: Done) -> bool:
         """Return whether all members understand a command. If not, fail it through `done`."""
@@ -471,6 +488,9 @@ class MemberServer:
         for callback in self.after_apply:
             callback()
 
+    def _on_slow_apply(self, command: Command, waiter: Proposal | None, seconds: float) -> None:
+        self.pending.slow.on_slow_apply(command, waiter, seconds)
+
     def on_member_added(self, member: Member) -> None:
         if member.id != self.member_id:
             self.transport.add_peer(member.id, list(member.peer_urls))
@@ -516,7 +536,7 @@ class MemberServer:
         if self.is_leader:
             if self.cluster.version is None:
                 self.propose(SetVersion(STORAGE_VERSION), lambda _: None)
-            self.on_leading()
+            self.hooks.on_leading()
 
     def _leave(self) -> None:
         if not self.is_stopping:

@@ -33,13 +33,6 @@ from pyetcd.v3.transport.grpc import GrpcServer
 MAX_DOUBLED_BYTES: Final = 32 << 20
 
 
-def _make_room(server: MemberServer, state: V3State) -> None:
-    """Free the old keys before a restore if the store is large or the member is not serving yet."""
-    store = state.store
-    if not server.ready.is_set() or store.size + store.history_size > MAX_DOUBLED_BYTES:
-        store.drop_keys()
-
-
 def _token_of(request: Request) -> str:
     return (request.header(b"authorization") or b"").decode(errors="replace")
 
@@ -64,7 +57,7 @@ class V3Api:
         self._quota = Quota(server, state, config)
         state.compaction_times = CompactionTimes(perf_counter, server.wall_clock)
         self._load = load = Load()
-        self._call_later = server.call_later
+        self._server = server
         context = Context(server, state, config, create_tokens(server, state, config))
         self._guard = context.guard
         served = methods(
@@ -105,9 +98,8 @@ class V3Api:
         self._store = state.store
         self._range_counts = grpc.counts["KV.Range"]
         self.metrics = partial(v3_metrics, server, state, config, grpc.counts)
-        self._compaction = AutoCompaction(server, state, config)
+        self.compaction = AutoCompaction(server, state, config)
         self.clock = LeaderClock(server, state)
-        server.applier.before_restore = partial(_make_room, server, state)
 
     def is_root(self, request: Request) -> bool:
         """Return whether a request outside this API has an administrator's token or certificate."""
@@ -121,8 +113,14 @@ class V3Api:
         store = self._store
         return Activity(store.revision, self._range_counts.started, store.watcher_count)
 
+    def free_memory(self) -> None:
+        """Free the keys before a restore if the store is large or the member is not serving yet."""
+        store = self._store
+        if not self._server.ready.is_set() or store.size + store.history_size > MAX_DOUBLED_BYTES:
+            store.drop_keys()
+
     def start(self) -> None:
         self.clock.start()
-        self._compaction.start()
+        self.compaction.start()
         self._quota.start()
-        self._load.start(self._call_later)
+        self._load.start(self._server.call_later)

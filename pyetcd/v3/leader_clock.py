@@ -27,18 +27,13 @@ class LeaderClock:
         self._since = 0
         self._is_set = False
         self._is_waiting = False
-        state.on_members = self.check
-        server.on_leading = self._begin
-        # Check for a jump before applying entries, so that the resulting `SetClock` covers the
-        # writes that are applied after the jump, but no earlier ones.
-        server.applier.before_apply = self.check
 
     def start(self) -> None:
         """Periodically compare the wall clock with cluster time."""
         self._server.call_later(CHECK_SECONDS, self.start)
         self.check()
 
-    def _begin(self) -> None:
+    def begin_term(self) -> None:
         """Set the clock for a new term, because cluster time paused while there was no leader."""
         self._term = self._server.term
         self._since = self._state.store.revision
@@ -46,10 +41,14 @@ class LeaderClock:
         self.check()
 
     def check(self) -> None:
-        """Propose `SetClock` if it is needed and all members support it."""
+        """Propose `SetClock` if it is needed and all members support it.
+
+        Call this before entries are applied, so that the `SetClock` for a jump covers the writes
+        after the jump, but no earlier ones.
+        """
         server = self._server
-        # A new leader must wait until `_begin` has updated `_since`. Otherwise, its `SetClock`
-        # would change the timestamps of old revisions.
+        # A new leader must wait until `begin_term` has updated `_since`. Otherwise, its
+        # `SetClock` would change the timestamps of old revisions.
         if self._is_waiting or not server.is_leader or server.term != self._term:
             return
         if server.cluster.command_version < _COMMAND_VERSION:

@@ -91,6 +91,7 @@ class Process:
         self.knows: Callable[[int], bool] = _knows_all
         self.later(0, self.pump)
         self.storage = TimedStorage(disk, self)
+        self.recovered = recovered
         self.machine = machine(self)
         snapshot = recovered.snapshot
         if snapshot is not None:

@@ -1,6 +1,6 @@
 """The event loop of a simulated process, in virtual time.
 
-Only the timer and callback methods that the server uses are implemented. The other methods raise
+Only the timers, callbacks and tasks that a member uses are implemented. The other methods raise
 NotImplementedError.
 """
 
@@ -37,7 +37,8 @@ class ProcessLoop(asyncio.AbstractEventLoop):
 
         def fire() -> None:
             if not handle.cancelled():
-                callback(*args)
+                with running(self):
+                    callback(*args)
 
         # Round up, because a timer that fires too early would be rescheduled endlessly.
         self._process.later(max(ceil(delay * SECOND), 0), fire)
@@ -50,6 +51,21 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         context: Context | None = None,
     ) -> asyncio.Handle:
         return self.call_later(0, callback, *args, context=context)
+
+    def call_at(
+        self,
+        when: float,
+        callback: Callable[[*Ts], object],
+        *args: *Ts,
+        context: Context | None = None,
+    ) -> asyncio.TimerHandle:
+        return self.call_later(when - self.time(), callback, *args, context=context)
+
+    def create_future(self) -> asyncio.Future[Any]:
+        return asyncio.Future(loop=self)
+
+    def create_task(self, coro: Any, **_: Any) -> asyncio.Task[Any]:
+        return asyncio.Task(coro, loop=self)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         """Abort the run, because an unhandled exception is a bug."""

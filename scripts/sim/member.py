@@ -1,28 +1,27 @@
 """One simulated member: the real server and API, without sockets.
 
-`SimulatedMember` is the counterpart of `pyetcd.member.RunningMember`. It also serves as the state
-machine for a `raft.sim` process.
+`SimulatedMember` is the counterpart of `pyetcd.member.RunningMember`, and has the same components.
+It also serves as the state machine for a `raft.sim` process.
 """
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import accumulate, count
-from typing import Final, Protocol, cast
+from typing import Final, NoReturn, Protocol, cast
 
 from pyetcd.base.passwords import Requester
 from pyetcd.config import AUTO, Config, parse
-from pyetcd.http import Listener, Router
-from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.member import Environment, bootstrap
+from pyetcd.member.assembly import Host, assemble
+from pyetcd.server.cluster.membership import Member
+from pyetcd.server.cluster.peer_pages import Unreachable
 from pyetcd.server.commands import decode
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.server import MemberServer
-from pyetcd.v2.api import V2Api
-from pyetcd.v2.state import V2State
-from pyetcd.v3.api import V3Api
-from pyetcd.v3.machine.state import V3State
+from pyetcd.server.startup.identity import Identity
 from raft import NORMAL, ConfigChange, Configuration, Entry, Rejected, SnapshotMeta
 from raft.sim import MILLISECOND, SECOND, Process, Unsafe, World
 from scripts.sim.fingerprint import Fingerprint
@@ -44,6 +43,13 @@ _HASHING_US: Final = 3 * MILLISECOND
 _WORK_SECONDS: Final = 0.001
 # Class name suffixes that identify the v2 and v3 commands for changing users and roles
 _AUTH_NAMES: Final = ("Auth", "Password", "Permission", "Role", "Token", "User")
+
+
+async def _unreachable(*_: object) -> NoReturn:
+    raise Unreachable("the simulated network carries only Raft's messages")
+
+
+_NO_NETWORK: Final = bootstrap.Network(_unreachable, _unreachable, _unreachable)
 
 
 @dataclass(slots=True)
@@ -102,50 +108,43 @@ class SimulatedMember:
             etcd.directory.running[process.server_id] = (peers, loop.time())
             return peers, SimulatedNode(process, server)
 
-        self.state = V2State()
-        self.v3_state = V3State()
-        etcd.v3_history.observe(self.v3_state.store)
+        server_id = process.server_id
+        # Time the member's work with a fake clock that advances by seeded random steps. Timings
+        # affect the order of responses, so a real clock would make runs irreproducible.
+        random = world.stream(f"work {server_id} {world.clock.now}")
+        times = accumulate(random.expovariate(1 / _WORK_SECONDS) for _ in count())
+        environment = Environment(
+            rng=world.stream(f"requests {server_id} {world.clock.now}"),
+            wall_clock=clock.now,
+            work_clock=partial(next, times),
+        )
+        members = tuple(etcd.known.values())
+        host = Host(
+            Identity(server_id, CLUSTER_ID, f"m{server_id:x}", "", False, members),
+            process.recovered,
+            connect,
+            _NO_NETWORK,
+            SlowPasswords(process),
+            self._crashed,
+            partial(etcd.retire, server_id),
+            on_crash=self._crashed,
+        )
         with running(loop):
-            self.server = MemberServer(
-                _config(etcd, process.server_id),
-                process.server_id,
-                f"m{process.server_id:x}",
-                Membership(CLUSTER_ID),
-                [self.state, self.v3_state],
-                connect,
-                known_members=list(etcd.known.values()),
-                wall_clock=clock.now,
-                first_request=world.stream(
-                    f"requests {process.server_id} {world.clock.now}"
-                ).getrandbits(48),
-                on_removed=partial(etcd.retire, process.server_id),
-            )
-            passwords = SlowPasswords(process)
-            v2 = V2Api(self.server, self.state, passwords, self.v3_state.auth)
-            v3 = V3Api(self.server, self.v3_state, self.server.config, passwords)
-            # Start only the v3 clock. `v3.start` would also start automatic compaction, but the
-            # simulated clients compact the history themselves.
-            v3.clock.start()
-            self._listener = Listener(
-                Router([*v2.routes, *v3.routes]),
-                clock=lambda: clock.now() / _NANOSECONDS,
-                on_crash=self._crashed,
-                open_stream=v3.open_stream,
-            )
-            if etcd.load.connection_bytes:
-                self._listener.budget.limit = etcd.load.connection_bytes
+            # A simulated process only ever crashes, so nothing unwinds the stack.
+            parts = assemble(_config(etcd, server_id), host, environment, AsyncExitStack())
+            self._listener = parts.listeners.clients
             # Run the coroutine by hand. Without sockets, it only starts timers and never suspends.
             with suppress(StopIteration):
                 self._listener.start().send(None)
-        self.applier = self.server.applier
-        # Time the member's work with a fake clock that advances by seeded random steps. Timings
-        # affect the order of responses, so a real clock would make runs irreproducible.
-        random = world.stream(f"work {process.server_id} {world.clock.now}")
-        times = accumulate(random.expovariate(1 / _WORK_SECONDS) for _ in count())
-        self.applier.clock = self.server.scheduler.clock = partial(next, times)
+        self.server, self.state, self.v3_state = parts.server, parts.v2, parts.v3
+        self.applier, self.v3_api = self.server.applier, parts.v3_api
+        etcd.v3_history.observe(self.v3_state.store)
+        if etcd.load.connection_bytes:
+            self._listener.budget.limit = etcd.load.connection_bytes
         self._fingerprint = Fingerprint(self.applier, self.state, self.v3_state)
         process.on_end = self._ended
-        process.later(0, self.server.start)
+        loop.call_soon(parts.start)
+        loop.call_soon(parts.start_upkeep)
 
     @property
     def has_reservations(self) -> bool:

@@ -49,7 +49,8 @@ _COMPARED_BYTES: Final = 1000
 class V3State:
     """The v3 implementation of `pyetcd.server.apply.ApiState`."""
 
-    def __init__(self) -> None:
+    def __init__(self, on_members: Callable[[], object] = object) -> None:
+        """`on_members` is called when the membership or the supported command version changes."""
         self.store = Store()
         self.auth = V3Auth()
         self.alarms: set[Alarm] = set()
@@ -57,8 +58,7 @@ class V3State:
         self.alarm_activations = 0
         self.compaction_times = CompactionTimes()
         self.revision_times = RevisionTimes()
-        # Called when the membership or the members' supported command version changes
-        self.on_members: Callable[[], object] = lambda: None
+        self.on_members = on_members
         self.commands = _COMMANDS
 
     @property

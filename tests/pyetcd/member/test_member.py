@@ -1,6 +1,7 @@
 """Real members in one process: how they start, stop, restart and fail."""
 
 import asyncio
+import gc
 import json
 import re
 import shutil
@@ -15,8 +16,8 @@ from pyetcd.client import AsyncClient, Unavailable
 from pyetcd.config import parse
 from pyetcd.http import ListenError
 from pyetcd.member import Member, bootstrap
+from pyetcd.member.assembly import has_client_data
 from pyetcd.member.initial_root import locking_commands
-from pyetcd.member.member import _has_client_data
 from pyetcd.server.commands import COMMAND_VERSION, Command
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.shared_root import LOCKED
@@ -24,7 +25,7 @@ from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Event
 from pyetcd.v3.machine import commands as v3_commands
 from pyetcd.v3.machine.state import V3State
-from raft import CONFIG, NORMAL, DiskStorage, Envelope, StorageConfig
+from raft import CONFIG, NORMAL, DiskStorage, Envelope, Recovered, StorageConfig
 from raft.codec import encode_envelopes
 from raft.messages import Propose
 from raft.transport.handshake import MAGIC, Hello
@@ -481,4 +482,25 @@ def test_users_and_roles_count_as_client_data_unless_they_are_the_initial_ones(
         for change in changes:
             state = v2 if type(change).__module__ == v2_commands.__name__ else v3
             state.execute(change, 0, "root")
-        assert _has_client_data(v2, v3) == expected
+        assert has_client_data(v2, v3) == expected
+
+
+@pytest.mark.slow
+@in_loop
+async def test_running_member_does_not_keep_what_it_read_at_its_start(tmp_path, collector_off):
+    member = await World(tmp_path).start()
+    gc.collect()
+    assert [value for value in gc.get_objects() if isinstance(value, Recovered)] == []
+    await member.stop()
+
+
+@pytest.mark.slow
+@in_loop
+async def test_abort_cuts_a_graceful_stop_short(tmp_path: Path):
+    world = World(tmp_path)
+    member = await world.start()
+    member.server.handover.before_stop = asyncio.Event().wait
+    stopping = asyncio.create_task(member.stop())
+    await world.until(lambda: member.server.is_stopping)
+    await asyncio.wait_for(asyncio.gather(member.abort(), stopping), 20)
+    assert (is_free(world.peer_ports[0]), is_free(world.client_ports[0])) == (True, True)

@@ -4,7 +4,6 @@ from pyetcd.config import parse
 from pyetcd.http.budget import ConnectionBudget
 from pyetcd.server.memory import plan as memory_plan
 from pyetcd.server.memory_guard import MemoryGuard
-from pyetcd.v3.compaction import AutoCompaction
 from scripts.sim.member import SimulatedMember
 from tests.pyetcd.v3.services.clients import set_quota
 
@@ -37,7 +36,7 @@ class Container:
             self.measure,
         )
         guard.start()
-        AutoCompaction(member.server, member.v3_state, config).start()
+        member.v3_api.compaction._config = config
 
     def measure(self) -> int:
         data = round(self.factor * (self._store.size + self._store.history_size))

@@ -8,7 +8,6 @@ from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.protocol.v3_errors import NO_SPACE
 from pyetcd.server import memory_guard
 from pyetcd.server.memory import plan as memory_plan
-from pyetcd.v3.compaction import AutoCompaction
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 
@@ -26,7 +25,6 @@ def test_keys_can_be_overwritten_if_the_ceiling_is_reached_without_history(monke
     memory_guard.MemoryGuard(
         member.server, config, ConnectionBudget(), lambda: LIMIT, lambda: None, lambda: memory[0]
     ).start()
-    AutoCompaction(member.server, member.v3_state, config).start()
     for number in range(20):
         client.ask("KV.Put", PutRequest(b"%d" % number, VALUE))
     memory[0] = LIMIT

@@ -1,20 +1,17 @@
 """The safeguards on memory work again after they have failed or recovered."""
 
-from dataclasses import replace
-
 import pytest
 
-from pyetcd.config import parse
 from pyetcd.protocol.messages.maintenance import AlarmType
 from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server import memory_guard
 from pyetcd.server.memory import budget
 from pyetcd.server.memory import plan as memory_plan
 from pyetcd.server.memory.budget import CHECK_SECONDS
-from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.machine.alarms import Alarm
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.server.container import Container
+from tests.pyetcd.v3 import compacting
 from tests.pyetcd.v3.services.clients import Client
 
 MIB = 1 << 20
@@ -40,8 +37,7 @@ def test_small_excess_lowers_the_quota_after_a_larger_one_has_passed(
 def test_compaction_resumes_after_each_rejected_proposal():
     cluster = SimulatedCluster(1)
     member = cluster.leader
-    config = replace(parse([], {}), history_bytes=10_000)
-    AutoCompaction(member.server, member.v3_state, config).start()
+    compacting.configure(member, history_bytes=10_000)
     store, alarms = member.v3_state.store, member.v3_state.alarms
     corrupt = Alarm(1, AlarmType.CORRUPT)
     for _ in range(2):

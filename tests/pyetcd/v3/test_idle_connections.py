@@ -17,7 +17,7 @@ def test_tokens_stay_valid_while_their_connection_is_open() -> None:
     with Server(f"--auth-token-ttl={TTL_SECONDS}") as server:
         server.enable_auth("secret")
         address = f"{server.host}:{server.port}"
-        listener = server._backend._member._listeners._clients
+        listener = server._backend._member._parts.listeners.clients
 
         async def tick() -> None:
             listener.tick()

@@ -344,7 +344,9 @@ async def test_incomplete_initial_cluster_is_reported(
         counts = []
         for machine in site.machines:
             assert machine.member is not None
-            counts += [metric for metric in machine.member._metrics() if "unlisted" in metric.name]
+            counts += [
+                metric for metric in machine.member._parts.metrics() if "unlisted" in metric.name
+            ]
     assert [[value for *_, value in metric.rows] for metric in counts] == [[2], [1], [0]]
     assert f"--initial-cluster lacks m2={site.machines[2].url};" in caplog.text
 

@@ -113,7 +113,7 @@ class BackedUpSite:
 
     def metric(self, name: str) -> float:
         """Return a backup metric of the leader; 0 without one."""
-        metrics = self.leader.member._metrics() if self.leader is not None else ()
+        metrics = self.leader.member._parts.metrics() if self.leader is not None else ()
         return sum(
             row[1]
             for metric in metrics

@@ -142,26 +142,6 @@ class _Worker:
         job()
 
 
-class _TaskLoop(ProcessLoop):
-    """Also runs tasks."""
-
-    def create_future(self) -> asyncio.Future[Any]:
-        return asyncio.Future(loop=self)
-
-    def create_task(self, coro: Any, **_: Any) -> asyncio.Task[Any]:
-        return asyncio.Task(coro, loop=self)
-
-    def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> Any:
-        return self.call_later(when - self.time(), callback, *args)
-
-    def call_later(self, delay: float, callback: Any, *args: Any, context: Any = None) -> Any:
-        def call() -> None:
-            with running(self):
-                callback(*args)
-
-        return super().call_later(delay, call)
-
-
 class BackedUpCluster(SimulatedCluster):
     """Members that save backups to `storage`, or with `is_shared=False`, each to its own."""
 
@@ -199,7 +179,7 @@ class BackedUpCluster(SimulatedCluster):
     def __exit__(self, *_: object) -> None:
         # The loop of a simulated process never runs again, so it cannot cancel its tasks.
         for member, backups in self._backups.items():
-            with running(_TaskLoop(self.world, member.process)):
+            with running(ProcessLoop(self.world, member.process)):
                 for task in backups._tasks:
                     task._log_destroy_pending = False
                     with suppress(Exception):
@@ -221,7 +201,7 @@ class BackedUpCluster(SimulatedCluster):
 
     def finish(self, member: SimulatedMember) -> None:
         """Begin to stop a member's backups, as a clean shutdown does."""
-        with running(loop := _TaskLoop(self.world, member.process)):
+        with running(loop := ProcessLoop(self.world, member.process)):
             loop.create_task(self._backups[member].finish())
 
     def write(self, seconds: float, size: int = 1) -> None:
@@ -240,7 +220,7 @@ class BackedUpCluster(SimulatedCluster):
                 self.workers[member] = [_Worker(), _Worker()]
                 storage = self.storages[member.process.server_id]
                 new_worker = iter(self.workers[member]).__next__
-                with running(_TaskLoop(self.world, member.process)):
+                with running(ProcessLoop(self.world, member.process)):
                     backups = ScheduledBackups(
                         self.config,
                         member.server,

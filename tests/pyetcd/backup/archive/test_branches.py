@@ -229,7 +229,7 @@ async def test_every_location_gets_one_backup_of_a_new_branch_within_seconds(
             locations = dict.fromkeys(site.machines, site.location)
 
         def missing() -> list[Machine]:
-            metrics = {machine: list(machine.member._metrics()) for machine in site.machines}
+            metrics = {machine: list(machine.member._parts.metrics()) for machine in site.machines}
             return [
                 machine
                 for machine, found in metrics.items()

@@ -348,7 +348,7 @@ def test_new_leader_sets_its_clock_after_an_attempt_has_failed():
     for _ in range(2):
         before = server.raft_index
         driver.disk_filled(full=True)
-        server.on_leading()
+        server.hooks.on_leading()
         cluster.run(1)
         assert server.raft_index == before
         driver.disk_filled(full=False)

@@ -15,7 +15,6 @@ from pyetcd.protocol.v3_errors import UNAVAILABLE, V3Error
 from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services import methods
-from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.transport.call import Receiver
 from scripts.sim.member import SimulatedMember, SlowPasswords
 from tests.pyetcd.http.recorded import Client as Connection
@@ -155,7 +154,6 @@ class Client:
         config = replace(parse([], {}), **limits)
         if "quota_bytes" in limits:
             set_quota(member, config.quota_bytes)
-        Quota(member.server, member.v3_state, config).start()
         passwords = SlowPasswords(member.process)
         state = member.v3_state
         self.methods = methods(member.server, state, config, passwords, audit=audit)

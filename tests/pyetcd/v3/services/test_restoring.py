@@ -2,12 +2,10 @@
 
 import gc
 from collections.abc import Iterator
-from dataclasses import replace
 
 import pytest
 
 from pyetcd.base.scheduler import finish
-from pyetcd.config import parse
 from pyetcd.protocol.messages.browse import ChildrenRequest, SearchRequest
 from pyetcd.protocol.messages.election import LeaderRequest
 from pyetcd.protocol.messages.history import ChangesRequest, CompareRequest
@@ -29,12 +27,12 @@ from pyetcd.protocol.messages.rpc import (
 from pyetcd.protocol.v3_errors import RESTORING
 from pyetcd.server.requests.proposals import ReadDone
 from pyetcd.v3 import api
-from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.machine.past import Comparison
 from pyetcd.v3.services.slow_readers import abort_under_pressure
 from pyetcd.v3.store.version import Version
 from raft import CorruptRecord, SnapshotMeta
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
+from tests.pyetcd.v3 import compacting
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, set_quota
 
 OLD_VALUE = b"only on the member that is behind"
@@ -97,9 +95,7 @@ def test_automatic_compaction_resumes_after_a_restore_has_interrupted_it(client)
     for _ in range(3):
         client.ask("KV.Put", PutRequest(b"k/1", bytes(1000)))
     member = client.member
-    AutoCompaction(
-        member.server, member.v3_state, replace(parse([], {}), history_bytes=500)
-    ).start()
+    compacting.configure(member, history_bytes=500)
     member.server.budget.update()
     steps = begin_restore(client)
     client.cluster.run(0.1)

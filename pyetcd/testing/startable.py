@@ -2,6 +2,8 @@
 
 import asyncio
 from collections.abc import Callable
+from concurrent.futures import Future
+from contextvars import copy_context
 from typing import Self, TypeVar
 
 T = TypeVar("T")
@@ -30,18 +32,41 @@ class Startable:
         self.close()
 
     async def __aenter__(self) -> Self:
-        return await _call(self.__enter__)
+        is_started: Future[bool] = Future()
+
+        def enter() -> None:
+            has_started = False
+            try:
+                self.__enter__()
+                has_started = True
+            finally:
+                is_started.set_result(has_started)
+
+        def close_if_started() -> None:
+            if is_started.result():
+                self.close()
+
+        try:
+            await _call(enter)
+        except asyncio.CancelledError:
+            # The thread cannot be interrupted, and nobody else would stop what it starts.
+            _ = asyncio.get_running_loop().run_in_executor(None, close_if_started)
+            raise
+        return self
 
     async def __aexit__(self, *_error: object) -> None:
         await _call(self.close)
 
 
 async def _call(function: Callable[[], T]) -> T:
-    """Call a function in a thread under asyncio, and directly under other frameworks like trio."""
+    """Call a function in a thread under asyncio, and directly under other frameworks like trio.
+
+    The function runs even if the caller is cancelled.
+    """
     try:
-        asyncio.get_running_loop()
+        loop = asyncio.get_running_loop()
     except RuntimeError:
         pass
     else:
-        return await asyncio.to_thread(function)
+        return await asyncio.shield(loop.run_in_executor(None, copy_context().run, function))
     return function()

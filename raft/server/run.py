@@ -124,30 +124,25 @@ class Run:
 
         Raises OSError if the address is unusable. Raises Repaired if commands that originally
         failed have succeeded during replay and changed the state. The next run then skips them.
+        After any error, call `close`.
         """
         repaired = self.state.repaired
         known = len(repaired)
-        try:
-            self.node.start()
-            if len(repaired) > known:
-                self.closed.set_result(None)
-                raise Repaired
-            # The node reports a replay failure in the next event-loop iteration, so wait for it.
-            await asyncio.sleep(0)
-            if self.closed.done() and (error := self.closed.exception()) is not None:
-                raise error
-            self._check.is_live = True
-            self.snapshots.start()
-            await self.transport.start([self._settings.address])
-            self.node.read_index(self._ask_for_check)
-            self._states.start()
-            if self._settings.certificates is not None:
-                self._settings.certificates.start()
-        except BaseException:
-            self.snapshots.stop()
-            await self.node.stop()
-            self.state.close()
-            raise
+        self.node.start()
+        if len(repaired) > known:
+            self.closed.set_result(None)
+            raise Repaired
+        # The node reports a replay failure in the next event-loop iteration, so wait for it.
+        await asyncio.sleep(0)
+        if self.closed.done() and (error := self.closed.exception()) is not None:
+            raise error
+        self._check.is_live = True
+        self.snapshots.start()
+        await self.transport.start([self._settings.address])
+        self.node.read_index(self._ask_for_check)
+        self._states.start()
+        if self._settings.certificates is not None:
+            self._settings.certificates.start()
 
     def check(self) -> None:
         """Raise Stopped if the run has stopped."""

@@ -186,12 +186,17 @@ class Server(Generic[R]):
         """Start a run. Return False if it found more commands to skip and must be retried."""
         self._application.begin()
         self._is_stopped = False
+        run: Run | None = None
         try:
-            self._run = Run(self._settings, self._application, self._on_leader, repaired)
-            await self._run.start()
+            run = self._run = Run(self._settings, self._application, self._on_leader, repaired)
+            await run.start()
         except BaseException as error:
             self._run, self._is_stopped = None, True
-            self._application.end()
+            if run is None:
+                self._application.end()
+            else:
+                self._stopping = asyncio.create_task(run.close())
+                await asyncio.shield(self._stopping)
             if isinstance(error, Repaired):
                 return False
             raise

@@ -53,10 +53,15 @@ class Cluster(Generic[A]):
         self._computers: dict[int, Computer] = {}
         # Tasks that are cleaning up after killed servers.
         self._ending: set[asyncio.Task[None]] = set()
+        self._stopping: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
-        for server_id in self._founders:
-            await self.start(server_id)
+        try:
+            for server_id in self._founders:
+                await self.start(server_id)
+        except BaseException:
+            await self._stop_all()
+            raise
         return self
 
     async def __aexit__(
@@ -73,6 +78,11 @@ class Cluster(Generic[A]):
             await self._stop_all()
 
     async def _stop_all(self) -> None:
+        """Stop the servers, in the background if the caller is cancelled."""
+        self._stopping = asyncio.create_task(self._stop_in_turn())
+        await asyncio.shield(self._stopping)
+
+    async def _stop_in_turn(self) -> None:
         for server_id in list(self.servers):
             await self.stop(server_id)
         if self._ending:

@@ -4,6 +4,7 @@
 FROM debian:trixie-slim AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev python3-dev python3-venv
 COPY pyproject.toml setup.py README.md LICENSE /source/
+COPY scripts/compiler /source/scripts/compiler
 COPY raft /source/raft
 COPY pyetcd /source/pyetcd
 RUN python3 -m venv /opt/pyetcd && PYETCD_COMPILE=1 PYETCD_AS_ETCD=1 /opt/pyetcd/bin/pip install --no-cache-dir \

@@ -394,7 +394,7 @@ $(SEAWEEDFS):
 	touch $@
 
 # pip shows the progress of a build only among all its other output.
-$(COMPILED_RUNTIME) $(CONDA_RUNTIME): $(DEPENDENCIES) setup.py $(shell find raft pyetcd -name '*.py')
+$(COMPILED_RUNTIME) $(CONDA_RUNTIME): $(DEPENDENCIES) setup.py $(shell find raft pyetcd scripts/compiler -name '*.py')
 	@echo "compiling pyetcd into $(@D): a minute or two on two cores"
 	@$(PYTHON) -m venv --clear $(@D)
 	@PYETCD_COMPILE=1 $(@D)/bin/python -m pip install --verbose $(CONSTRAINT) . 2>&1 \

@@ -30,7 +30,7 @@ ROOTS = {
     *(f"pyetcd.ctl.{module}" for module, _ in (*V3.values(), *V2.values(), *SHARED.values())),
 }
 TOP_LEVEL_FILE = re.compile(
-    r"\..+|[A-Z]+\.md|Containerfile|LICENSE|Makefile|pyproject\.toml|setup\.py"
+    r"\..+|[A-Z]+\.md|Containerfile|LICENSE|Makefile|MANIFEST\.in|pyproject\.toml|setup\.py"
 )
 TEST_MODULE = re.compile(r"tests(\.(?!test_)\w+)*\.test_\w+")
 LINK = re.compile(r"\[[^\]\n]*\]\(([^)\s]+)\)")

@@ -54,9 +54,8 @@ def build(say: Callable[[str], None], *, is_compiled: bool) -> Wheels:
     CACHE.mkdir(parents=True, exist_ok=True)
     wheels = Wheels(CACHE / "old-wheels", CACHE / "new-wheels")
     # Commits that change only tests or documents need no new image.
-    trees = _run(
-        "git", "-C", ROOT, "ls-tree", "HEAD", "pyetcd", "raft", "pyproject.toml", "setup.py"
-    )
+    built = "pyetcd", "raft", "pyproject.toml", "setup.py", "scripts/compiler"
+    trees = _run("git", "-C", ROOT, "ls-tree", "HEAD", *built)
     old, new = (f"{sources} {is_compiled}" for sources in (OLD_COMMIT, trees))
     setup = f"{SUITE} {_SETUP.read_text()}"
     stage("system", SUITE, _bootstrap)

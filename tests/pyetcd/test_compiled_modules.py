@@ -7,16 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from scripts.compiler.modules import COMPILED
+
 
 def compiled_paths() -> list[str]:
-    setup = ast.parse(Path("setup.py").read_text())
-    return [
-        path
-        for node in setup.body
-        if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "COMPILED"
-        for group in ast.literal_eval(node.value).values()
-        for path in group
-    ]
+    return [path for paths in COMPILED.values() for path in paths]
 
 
 def cleans_up(path: str) -> bool:

@@ -4,6 +4,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tarfile
 import zipfile
 from configparser import ConfigParser
 from pathlib import Path
@@ -11,12 +12,13 @@ from pathlib import Path
 import pytest
 
 from pyetcd.version import VERSION
+from scripts.compiler.modules import COMPILED
 from tests.scripts.wheels import ROOT, make_wheel
 
 
 def test_every_compiled_module_exists():
     """Otherwise the next build of a wheel fails."""
-    listed = re.findall(r'"(\w+/[\w/]+\.py)"', (ROOT / "setup.py").read_text())
+    listed = [path for paths in COMPILED.values() for path in paths]
     assert len(listed) > 1
     assert [path for path in listed if not (ROOT / path).is_file()] == []
 
@@ -44,6 +46,20 @@ def build_wheel(directory: Path, **variables: str) -> dict[str, str]:
 def test_wheel_contains_the_sources_and_the_pyetcd_commands(tmp_path):
     programs = build_wheel(tmp_path)
     assert programs == {"pyetcd": "pyetcd.__main__:main", "pyetcdctl": "pyetcd.ctl:main"}
+
+
+@pytest.mark.slow
+def test_source_distribution_contains_the_compiler(tmp_path):
+    program = "import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])"
+    sources = tmp_path / "sources"
+    shutil.copytree(ROOT / "scripts" / "compiler", sources / "scripts" / "compiler")
+    (sources / "pyetcd").mkdir()
+    for name in ("setup.py", "pyproject.toml", "MANIFEST.in", "README.md", "pyetcd/version.py"):
+        shutil.copy(ROOT / name, sources / name)
+    subprocess.run([sys.executable, "-c", program, tmp_path], cwd=sources, check=True)
+    with tarfile.open(next(tmp_path.glob("*.tar.gz"))) as archive:
+        names = {name.partition("/")[2] for name in archive.getnames()}
+    assert {"scripts/compiler/driver.py", "scripts/compiler/modules.py"} <= names
 
 
 @pytest.mark.slow

@@ -31,10 +31,14 @@ from tests.releases.outputs import outputs
 OFFERS = Path(__file__).with_name("offers")
 # Between a function and a parameter without a default value.
 NEEDS = " needs "
+# The public modules, as docs/upgrades.md lists them
 MODULES = (
     "raft",
     "raft.objects",
     "raft.testing",
+    "raft.interfaces",
+    "raft.transport",
+    "pyetcd.errors",
     "pyetcd.client",
     "pyetcd.client.v2",
     "pyetcd.testing",
@@ -53,10 +57,11 @@ def _names() -> Iterator[str]:
             package = importlib.import_module(module)
         except ModuleNotFoundError:
             continue  # a later release has added it
+        homes = (module, "pyetcd.protocol.v2_errors") if module == "pyetcd.errors" else (module,)
         names = getattr(package, "__all__", None) or [
             name
             for name, value in vars(package).items()
-            if not name.startswith("_") and getattr(value, "__module__", "") == module
+            if not name.startswith("_") and getattr(value, "__module__", "") in homes
         ]
         for name in names:
             yield from _members(f"{module}.{name}", getattr(package, name))

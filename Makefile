@@ -160,7 +160,7 @@ test-slow-others: $(TOOLS)
 # The parts that Windows can run. Members with data on a disk need Linux or macOS.
 ON_WINDOWS := -p pyetcd.client -p pyetcd.ctl -p pyetcd.testing -m pyetcd.pytest_plugin -m pyetcd.cli
 
-# What CI leaves out to stay within half an hour. CONTRIBUTING.md says which tests belong here.
+# What CI leaves out to stay within 45 minutes. CONTRIBUTING.md says which tests belong here.
 test-extended: $(TOOLS) site test-wheel test-pure
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 $(ON_WINDOWS)

@@ -17,7 +17,6 @@ from pyetcd.config import AUTO, Config
 from pyetcd.protocol.v2_errors import EtcdError, RaftInternal
 from pyetcd.server import serving
 from pyetcd.server.apply import ApiState, Applier
-from pyetcd.server.cluster.member_changes import MemberChanges
 from pyetcd.server.cluster.membership import (
     Member,
     Membership,
@@ -39,6 +38,7 @@ from pyetcd.server.interfaces import Peers, RaftNode, RaftObserver
 from pyetcd.server.lag_check import CHECK_SECONDS, LagCheck
 from pyetcd.server.leadership.handover import Handover
 from pyetcd.server.leadership.leader_changes import LeaderChanges
+from pyetcd.server.member_changes import MemberChanges
 from pyetcd.server.memory.budget import StateBudget
 from pyetcd.server.requests.proposals import Pending, ReadDone
 from pyetcd.server.requests.waiters import Done, Proposal, Result

@@ -43,10 +43,10 @@ from typing import Final, NamedTuple, Protocol
 from pyetcd.config import Config
 from pyetcd.moved import logger_name
 from pyetcd.server.apply import Applier
-from pyetcd.server.cluster.member_changes import MemberChanges
 from pyetcd.server.cluster.membership import IdNotFound, LearnerNotReady, Membership, member_id
 from pyetcd.server.commands import ReplaceMember
 from pyetcd.server.interfaces import Peers
+from pyetcd.server.member_changes import MemberChanges
 from pyetcd.server.requests.waiters import Result
 
 log = logging.getLogger(logger_name(__name__))

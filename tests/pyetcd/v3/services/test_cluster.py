@@ -173,7 +173,7 @@ def test_url_of_a_removed_member_is_added_again_within_the_same_second():
 
 
 def test_number_of_removed_members_is_limited(monkeypatch):
-    monkeypatch.setattr("pyetcd.server.cluster.member_changes.MAX_REMOVED", 1)
+    monkeypatch.setattr("pyetcd.server.member_changes.MAX_REMOVED", 1)
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     client.ask("Cluster.MemberRemove", MemberRemoveRequest(add_learner(client).member.ID))

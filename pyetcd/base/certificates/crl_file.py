@@ -30,6 +30,8 @@ class Source(NamedTuple):
     authority: str
     # The identifier of the list's signing key in hex, or "". It tells CAs of the same name apart.
     key: str
+    # If the port has never listed the issuer, which may be an intermediate CA: those that it did
+    anchors: tuple[str, ...] = ()
 
 
 # The newest source of each revocation, by serial number and the list's issuer

@@ -28,6 +28,7 @@ class Revocations:
 
     Invariant: a certificate stays revoked until its CA issues a newer, complete list of the same
     scope without it, or until the file has no list from that CA and the port does not use that CA.
+    An intermediate CA may be in use for as long as any CA that the port listed at the time.
     """
 
     def __init__(self, flag: str, path: str, saved: Path | None = None) -> None:
@@ -61,8 +62,13 @@ class Revocations:
             self._report(f"{error}. Until then, the previous list stays in effect")
             return
         self.is_unreadable = False
-        sources, before = dict(file.sources), self.serials
-        for revoked, source in (self._sources or {}).items():
+        earlier, before, anchors = self._sources or {}, self.serials, tuple(sorted(known_issuers))
+        sources = dict(file.sources)
+        for revoked, source in file.sources.items():
+            if source.issuer not in known_issuers and source.authority not in known_issuers:
+                kept_anchors = earlier[revoked].anchors if revoked in earlier else anchors
+                sources[revoked] = source._replace(anchors=kept_anchors)
+        for revoked, source in earlier.items():
             if revoked in sources:
                 if source.version > sources[revoked].version:
                     sources[revoked] = source
@@ -132,7 +138,7 @@ def _is_lifted(source: Source, file: CrlFile, known_issuers: Collection[str]) ->
             and (crl.key in ("", source.key) or not needs_same_key)
             for crl in file.complete_lists
         )
-    return source.issuer not in known_issuers and source.authority not in known_issuers
+    return {source.issuer, source.authority, *source.anchors}.isdisjoint(known_issuers)
 
 
 def _read_saved(path: Path) -> Sources | None:
@@ -143,7 +149,8 @@ def _read_saved(path: Path) -> Sources | None:
             issuer = str(entry["issuer"])
             # Release 1.5 saves none of these.
             scope, authority = str(entry.get("scope", "")), str(entry.get("authority", issuer))
-            source = Source(issuer, (date, number), scope, authority, str(entry.get("key", "")))
+            key, anchors = str(entry.get("key", "")), tuple(map(str, entry.get("anchors", ())))
+            source = Source(issuer, (date, number), scope, authority, key, anchors)
             sources |= {(int(serial, 16), issuer): source for serial in entry["serials"]}
     except FileNotFoundError:
         return None

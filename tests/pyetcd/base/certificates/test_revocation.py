@@ -83,6 +83,23 @@ def test_lists_in_der_and_several_lists_in_pem_apply_although_expired(port: Port
     assert port.rejected() == {"lost", "good"}
 
 
+def test_revocation_by_an_intermediate_ca_lasts_as_long_as_its_root(port: Port, tmp_path) -> None:
+    intermediate = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "intermediate")])
+    port.change(port.current + crl(port.good, day=6, issuer=intermediate))
+    port.change(port.current)
+    for _ in range(2):
+        assert port.rejected() == {"lost", "good"}
+        port.restart()
+    port.change(port.current + crl(day=7, issuer=intermediate))
+    assert port.rejected() == {"lost"}
+    port.change(port.current + crl(port.good, day=8, issuer=intermediate))
+    revocations = port.certificates.revocations
+    revocations.load({"CN=another root"})
+    install(port.path, crl(day=9))
+    revocations.load({"CN=another root"})
+    assert (revocations.serials, revocations.problem) == (frozenset(), "")
+
+
 @pytest.mark.parametrize(
     "fault", ["missing", "empty", "cut", "cut between lists", "older", "same age"]
 )

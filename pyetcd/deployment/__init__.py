@@ -7,7 +7,7 @@ folders.py       the changes that the commands make, and what each folder contai
 clients.py       the lists of clients and proxies
 settings.py      the format of environment files, and the edits that people make in them
 overrides.py     each member's settings, from the shared ones and its own overrides
-validation/      refuses settings that cannot be meant
+validation/      refuses invalid settings
 credentials.py   the certificates, CA bundles and revocation lists in each folder
 authority.py     certificate authorities, and the certificates that they issue
 ledger.py        the record of all certificates, and of who has had them

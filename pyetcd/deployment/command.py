@@ -165,7 +165,8 @@ def _run(arguments: Sequence[str]) -> None:
             cluster = prepare()
             steps = "\n".join(change(cluster))
             if change is not certificate_table:
-                cluster.check_settings()
+                # An old mistake must not prevent a scheduled renewal or a revocation.
+                cluster.check_settings(is_lenient=True)
             output = "\n\n".join([steps, *cluster.notes])
         cluster.notes.clear()
         if change is not certificate_table:

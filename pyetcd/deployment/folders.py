@@ -131,9 +131,9 @@ class ClusterFolder:
     def variables(self, machine: Machine) -> Variables:
         return self._settings.variables(machine)
 
-    def check_settings(self) -> None:
-        """Raise InitError if a member has a setting that cannot be meant."""
-        self._settings.check()
+    def check_settings(self, *, is_lenient: bool = False) -> None:
+        """Raise InitError if a member has an invalid setting."""
+        self._settings.check(is_lenient=is_lenient)
 
     def save(self, outputs: Outputs | None = None) -> None:
         """Write all changes, and let pyetcdctl use the client folders."""

@@ -54,8 +54,8 @@ class MemberSettings:
                 self._in_use.update(settings.values(wanted if is_current else found).items())
         return self._in_use
 
-    def check(self) -> None:
-        """Raise InitError if a member has a setting that cannot be meant, and note any warnings."""
+    def check(self, *, is_lenient: bool) -> None:
+        """Raise InitError if a member has an invalid setting, and note any warnings."""
         urls = Counter(settings.client_url(self.variables(machine)) for machine in self.machines)
         for machine in self.machines:
             variables = self.variables(machine)
@@ -64,7 +64,7 @@ class MemberSettings:
                     raise InitError(f"ETCD_NAME is {name!r}, but must be the name in {MEMBER_LIST}")
                 if urls[url := settings.client_url(variables)] > 1:
                     raise InitError(f"ETCD_ADVERTISE_CLIENT_URLS is {url!r} for another member too")
-                warnings = validate(settings.values(variables), self.in_use())
+                warnings = validate(settings.values(variables), self.in_use(), is_lenient)
             except InitError as error:
                 others = "".join(f"{source}, " for source in self._edited[machine.name])
                 raise InitError(

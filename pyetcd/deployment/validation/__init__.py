@@ -23,32 +23,38 @@ from pyetcd.deployment.settings import BACKUP_DIR
 from pyetcd.deployment.validation import names, paths, values
 
 
-def validate(variables: Mapping[str, str], in_use: Container[tuple[str, str]] = ()) -> list[str]:
-    """Return the warnings about a member's settings. Raises InitError if one cannot be meant.
+def validate(
+    variables: Mapping[str, str], in_use: Container[tuple[str, str]] = (), is_lenient: bool = False
+) -> list[str]:
+    """Return the warnings about a member's settings. Raises InitError if one is invalid.
 
     A few values, such as a tiny quota, are almost always mistakes, but do work. They cause only a
-    warning if `in_use` has the name with that value, so that existing clusters keep working.
+    warning if `in_use` has the name with that value, so that existing clusters keep working. With
+    `is_lenient`, so does every value in use with which a member can start.
     """
+    warnings = []
+
+    def report(name: str, problem: str, *, may_warn: bool = is_lenient) -> None:
+        if not may_warn or (name, variables[name]) not in in_use:
+            raise InitError(problem)
+        warnings.append(problem)
 
     def describe(name: str, reason: str) -> str:
         return one_line(f"{name}={redacted_value(name, variables[name])}: {reason}")
 
     for name, text in variables.items():
         if problem := names.find_mistake(name):
-            raise InitError(problem)
+            report(name, problem)
         if reason := text and (paths.find_mistake(name, text) or values.find_mistake(name, text)):
-            raise InitError(describe(name, reason))
+            report(name, describe(name, reason))
     try:
         settings = read([], _with_absolute_paths(variables))
         config = config_from(settings, variables)
     except ConfigError as error:
         raise InitError(str(error)) from None
-    warnings = [note.text for note in config.notes if note.level >= logging.WARNING]
     for name, reason in (*paths.find_doubts(variables), *values.find_doubts(variables, settings)):
-        if (name, variables[name]) not in in_use:
-            raise InitError(describe(name, reason))
-        warnings.append(describe(name, reason))
-    return warnings
+        report(name, describe(name, reason), may_warn=True)
+    return warnings + [note.text for note in config.notes if note.level >= logging.WARNING]
 
 
 def _with_absolute_paths(variables: Mapping[str, str]) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Finds values other than paths that a member would accept, although they cannot be meant."""
+"""Finds values other than paths that a member would accept, although they are mistakes."""
 
 import json
 import re
@@ -57,7 +57,7 @@ _SHELL_EXPANSION: Final = re.compile(r"\$\{\w+\}|\$\(.+\)|\$[A-Z]+_[A-Z_]+")
 
 
 def find_mistake(name: str, text: str) -> str:
-    """Return why a variable's value cannot be meant, or "". The parser finds invalid syntax."""
+    """Return why a variable's value is a mistake, or "". The parser finds invalid syntax."""
     if name == "ETCD_CONFIG_FILE":
         return "that file would replace all settings of the folder; set its values as variables"
     # A secret may contain anything, so only a whole value counts.

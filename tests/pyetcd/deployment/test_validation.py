@@ -108,7 +108,7 @@ def append(path: Path, line: str) -> None:
 
 
 @pytest.mark.parametrize("lines", MISTAKES.splitlines())
-def test_value_that_cannot_be_meant_is_refused_by_name(lines: str) -> None:
+def test_invalid_value_is_refused_by_name(lines: str) -> None:
     with pytest.raises(InitError, match=lines.rpartition("|")[2].partition("=")[0]):
         validate(environment(lines))
 
@@ -193,6 +193,19 @@ def test_unlikely_value_from_an_earlier_release_keeps_working_with_a_warning(
     assert command.main(["add", "b=db2"]) == 0
     assert f"Warning: {line}: " in capsys.readouterr().out
     append(SHARED, line.replace("=", "=0."))
+    assert command.main(["renew"]) == 1
+
+
+@pytest.mark.slow
+def test_mistake_from_an_earlier_release_does_not_prevent_a_renewal(capsys) -> None:
+    assert command.main(["a=db"]) == 0
+    append(SHARED, "ETCD_UNSUPPORTED_ARCH=arm64")
+    with pytest.MonkeyPatch.context() as earlier_release:
+        earlier_release.setattr("pyetcd.deployment.overrides.validate", lambda *_: [])
+        assert command.main(["renew"]) == 0
+    assert command.main(["renew"]) == 0
+    assert "Warning: unrecognized variable ETCD_UNSUPPORTED_ARCH" in capsys.readouterr().out
+    append(SHARED, "ETCD_UNSUPPORTED_OS=plan9")
     assert command.main(["renew"]) == 1
 
 

@@ -84,7 +84,9 @@ class Lab:
         monkeypatch.setattr(
             overrides,
             "validate",
-            lambda found, in_use: _validate(frozenset(found.items()), frozenset(in_use)),
+            lambda found, in_use, is_lenient: _validate(
+                frozenset(found.items()), frozenset(in_use), is_lenient
+            ),
         )
 
     def init(self, line: str) -> str:
@@ -424,5 +426,7 @@ _load = cache(authority.KeyPair.load)
 
 
 @cache
-def _validate(found: frozenset[tuple[str, str]], in_use: frozenset[tuple[str, str]]) -> list[str]:
-    return validate(dict(sorted(found)), in_use)
+def _validate(
+    found: frozenset[tuple[str, str]], in_use: frozenset[tuple[str, str]], is_lenient: bool
+) -> list[str]:
+    return validate(dict(sorted(found)), in_use, is_lenient)

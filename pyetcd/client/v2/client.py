@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final, Self
 
-from pyetcd.client.endpoints import Endpoints, Trace
+from pyetcd.client.endpoints import Endpoints, Ranked, Trace
 from pyetcd.client.errors import BadSetting, NotEtcd
 from pyetcd.client.forks import PerProcess
 from pyetcd.client.request import EndpointRequest, json_object
@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 
     from pyetcd.client.v2.background import Background
 
-DEFAULT_ENDPOINTS: Final = ("http://127.0.0.1:2379", "http://127.0.0.1:4001")
+# In this order, because the legacy port may belong to another server
+DEFAULT_ENDPOINTS: Final = Ranked(("http://127.0.0.1:2379", "http://127.0.0.1:4001"))
 DEFAULT_TIMEOUT_SECONDS: Final = 5.0
 
 
@@ -64,7 +65,7 @@ class Client:
         """
         if endpoints is DEFAULT_ENDPOINTS:
             # Drop the scheme, so that `Endpoints` chooses it according to `tls`.
-            endpoints = [url.removeprefix("http://") for url in DEFAULT_ENDPOINTS]
+            endpoints = Ranked(url.removeprefix("http://") for url in DEFAULT_ENDPOINTS)
         self._endpoints = Endpoints(
             endpoints,
             username=username,

@@ -96,9 +96,9 @@ def client_command(
 def _find(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
     """Return the endpoints and credentials. Raises Failed if either cannot be determined."""
     # TLS flags apply to the default endpoints too.
-    defaults = [
+    defaults = Ranked(
         endpoint.replace("http:", f"{settings.default_scheme}:") for endpoint in DEFAULT_ENDPOINTS
-    ]
+    )
     finding = settings.find_endpoints(defaults)
     try:
         if not settings.discovery_srv:

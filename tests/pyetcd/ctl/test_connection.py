@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.client.errors import NO_QUORUM
+from pyetcd.client.v2 import Client
 from pyetcd.ctl.main import run
 from pyetcd.ctl.settings import split_user
 from pyetcd.testing.certificates import Authority
@@ -304,6 +305,16 @@ async def _serve_tls(authority: Authority, cert: str, key: str) -> tuple[asyncio
 
     server = await asyncio.start_server(answer, "127.0.0.1", 0, ssl=context)
     return server, f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+
+async def test_default_endpoints_are_tried_in_order(ctl: Ctl, monkeypatch: pytest.MonkeyPatch):
+    """The legacy port, which comes last, may belong to another server."""
+    monkeypatch.setattr("random.shuffle", list.reverse)
+    assert Client().endpoints[0].endswith(":2379")
+    defaults = ("http://127.0.0.1:1", "http://127.0.0.1:2")
+    monkeypatch.setattr("pyetcd.ctl.v2.connection.DEFAULT_ENDPOINTS", defaults)
+    errors = (await ctl("get", "key")).err
+    assert errors.index("127.0.0.1:1") < errors.index("127.0.0.1:2")
 
 
 @pytest.mark.parametrize(("flags", "scheme"), [((), "http"), (("--cacert", "none.pem"), "https")])

@@ -5,7 +5,7 @@ committed entry is in the logs of a quorum, and any two quorums overlap. So once
 stopped, nothing is committed beyond the ends of their logs. Those ends are known from the members'
 data directories, or from the markers that they leave in their backup locations.
 
-No copy can show that the cluster was started again after the copy was made.
+No source can show that the cluster ran again without updating it, for example after it was copied.
 """
 
 import logging

@@ -285,7 +285,8 @@ def _read_locations(
     if stopped_at is not None:
         click.echo(
             f"the backups have every write up to the old cluster's stop at"
-            f" {show_moment(stopped_at)}; if it has run again since then, they are outdated",
+            f" {show_moment(stopped_at)}; if it has run again since then, delete the result, and"
+            " pass the old members' data directories instead",
             err=True,
         )
     elif len(sources) == 1 and not is_repeated:

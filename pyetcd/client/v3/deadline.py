@@ -1,7 +1,7 @@
 """Applies a lock's `wait_seconds` to the steps of its acquisition.
 
 The wait for a lock that is taken ends at the deadline. The requests that find out whether it is
-free may take longer, since they may have to leave a hung member, but only while the cluster works.
+free may take longer, since they may have to fail over, but only while the cluster works.
 """
 
 import asyncio

@@ -19,7 +19,7 @@ from pyetcd.client import AsyncClient, v2
 from raft.objects import Lock, Objects
 from scripts.harness.processes import free_port
 from tests.pyetcd.member_world import in_loop
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 pytestmark = [
     pytest.mark.slow,

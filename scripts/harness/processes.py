@@ -34,6 +34,7 @@ CLEAN_EXITS = (0, -signal.SIGTERM)
 # A member starts within a second, but the machine may be busy.
 START_SECONDS = 30.0
 REQUEST_SECONDS = 20.0
+WAIT_SECONDS = 30.0
 POLL_SECONDS = 0.02
 LOG_LINES_SHOWN = 15
 
@@ -436,7 +437,9 @@ def key_path(key: str, **query: object) -> str:
     return f"{path}?{urlencode(query)}" if query else path
 
 
-def wait_for(predicate: Callable[[], T | None], seconds: float, what: str) -> T:
+def wait_for(
+    predicate: Callable[[], T | None], seconds: float = WAIT_SECONDS, what: str = "a condition"
+) -> T:
     """Call `predicate` until its result is true, and return it. Fail after `seconds`."""
     deadline = time.monotonic() + seconds
     while True:

@@ -17,7 +17,7 @@ from pyetcd.embed import MemberRemoved, Server
 from pyetcd.server.apply import Applier
 from raft import DiskStorage
 from scripts.harness.processes import free_port
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 pytestmark = pytest.mark.asyncio
 

@@ -5,8 +5,9 @@ import asyncio
 import pytest
 
 from raft import InvalidRequest
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from raft.testing.network import Bottleneck
+from tests.support.virtual_time import virtual
 
 
 class Counter:
@@ -26,7 +27,7 @@ class Counter:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_proposal_in_flight_survives_the_loss_of_the_link_to_the_leader() -> None:
     async with Cluster(Counter) as cluster:
         leader = (await cluster.leader()).leader
@@ -41,7 +42,7 @@ async def test_proposal_in_flight_survives_the_loss_of_the_link_to_the_leader() 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("is_cut", "timeout"), [(False, 0.5), (True, 4)], ids=["slow", "cut"])
-@virtual_time
+@virtual
 async def test_bad_link_to_one_follower_does_not_stop_the_quorum(is_cut, timeout) -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
@@ -64,7 +65,7 @@ async def test_bad_link_to_one_follower_does_not_stop_the_quorum(is_cut, timeout
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_new_server_joins_through_a_relay() -> None:
     async with Cluster(Counter, snapshot_entries=5) as cluster:
         leader = await cluster.leader()
@@ -79,7 +80,7 @@ async def test_new_server_joins_through_a_relay() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("links", [[(1, 2), (2, 1)], [(1, 2)]], ids=["both ways", "one way"])
-@virtual_time
+@virtual
 async def test_relay_of_the_quorum_is_removed_only_after_the_link_is_repaired(links) -> None:
     async with Cluster(Counter) as cluster:
         await cluster.leader()
@@ -96,7 +97,7 @@ async def test_relay_of_the_quorum_is_removed_only_after_the_link_is_repaired(li
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_learner_that_relays_for_the_quorum_is_not_removed() -> None:
     async with Cluster(Counter, 2) as cluster:
         await cluster.start(3)
@@ -110,7 +111,7 @@ async def test_learner_that_relays_for_the_quorum_is_not_removed() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("size", "asked", "removed"), [(3, 1, 2), (3, 2, 2), (3, 3, 2), (4, 1, 3)])
-@virtual_time
+@virtual
 async def test_broken_link_does_not_prevent_a_removal_that_leaves_a_quorum(
     size: int, asked: int, removed: int
 ) -> None:

@@ -5,10 +5,11 @@ from functools import partial
 
 import pytest
 
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from raft.testing.computer import Computer
 from raft.testing.network import Bottleneck, Host, MemoryNetwork
 from tests.raft.server.applications import Counter
+from tests.support.virtual_time import virtual
 
 
 class Recorder(asyncio.Protocol):
@@ -27,7 +28,7 @@ class Recorder(asyncio.Protocol):
 
 
 @pytest.mark.parametrize(("fault", "servers"), [("partition", [[1], [2]]), ("cut", [(1, 2)])])
-@virtual_time
+@virtual
 async def test_data_sent_before_a_close_arrives_after_the_network_heals(
     fault: str, servers: object
 ) -> None:
@@ -45,7 +46,7 @@ async def test_data_sent_before_a_close_arrives_after_the_network_heals(
     assert (far.received, far.has_ended) == (b"last words", True)
 
 
-@virtual_time
+@virtual
 async def test_healing_a_cluster_repairs_its_cut_links() -> None:
     async with Cluster(Counter, 0) as cluster:
         cluster.network.cut([(1, 2)])
@@ -54,7 +55,7 @@ async def test_healing_a_cluster_repairs_its_cut_links() -> None:
 
 
 @pytest.mark.parametrize("is_flushed", [False, True])
-@virtual_time
+@virtual
 async def test_bottleneck_delays_data_and_the_close_that_follows_it(is_flushed: bool) -> None:
     network, far, bottleneck = MemoryNetwork(1), Recorder(), Bottleneck(1000)
     network.bottlenecks = {(1, 2): bottleneck}
@@ -72,7 +73,7 @@ async def test_bottleneck_delays_data_and_the_close_that_follows_it(is_flushed: 
 
 
 @pytest.mark.parametrize("tears_write", [False, True])
-@virtual_time
+@virtual
 async def test_killed_process_at_most_attempts_the_write_in_flight(tears_write: bool) -> None:
     computer, events = Computer(MemoryNetwork(1), 1, seed=1), []
     worker = computer.start_process().start_worker(asyncio.get_running_loop(), "wal", events.append)

@@ -8,7 +8,8 @@ from collections.abc import Iterable
 import pytest
 
 from raft import Frozen
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
+from tests.support.virtual_time import virtual
 
 
 class Names:
@@ -62,7 +63,7 @@ class LiveChunks(Names):
         vars(self).update(map(pickle.loads, chunks))
 
 
-@virtual_time
+@virtual
 async def use(application: type[Names], other: type[Names]) -> None:
     async with Cluster(application, snapshot_entries=20) as cluster:
         for number in range(30):

@@ -18,13 +18,14 @@ import raft
 from raft.objects import Counter, Dict, Lock, Objects, Queue
 from raft.objects.handle import detach
 from raft.server.membership.releases import Release
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from scripts.harness.processes import free_port
 from tests.raft.server import applications
 from tests.raft.server.old_releases import restart_as
+from tests.support.virtual_time import virtual
 
 
-@virtual_time
+@virtual
 async def test_objects_are_the_same_on_all_servers() -> None:
     async with Cluster(Objects) as cluster:
         one, two, three = cluster.servers.values()
@@ -47,7 +48,7 @@ async def test_objects_are_the_same_on_all_servers() -> None:
             await one.propose(b'["token", "fly", "jobs"]')
 
 
-@virtual_time
+@virtual
 async def test_counter_stays_small_enough_for_a_snapshot() -> None:
     async with Cluster(Objects, 1) as cluster:
         counter = Counter(cluster.servers[1], "visits")
@@ -59,7 +60,7 @@ async def test_counter_stays_small_enough_for_a_snapshot() -> None:
         await cluster.servers[1].save_snapshot()
 
 
-@virtual_time
+@virtual
 async def test_counter_never_becomes_infinite() -> None:
     async with Cluster(Objects, 1) as cluster:
         counter = Counter(cluster.servers[1], "hours")
@@ -69,14 +70,14 @@ async def test_counter_never_becomes_infinite() -> None:
         assert await counter.add(-1e308) == 0
 
 
-@virtual_time
+@virtual
 async def test_objects_require_the_objects_application() -> None:
     async with Cluster(applications.Counter, 1) as cluster:
         with pytest.raises(raft.InvalidRequest, match=r"must be a raft\.objects\.Objects"):
             Counter(cluster.servers[1], "visits")
 
 
-@virtual_time
+@virtual
 async def test_invalid_arguments_are_rejected_before_they_reach_the_log() -> None:
     async with Cluster(Objects, 1) as cluster:
         server = cluster.servers[1]
@@ -107,7 +108,7 @@ async def test_invalid_arguments_are_rejected_before_they_reach_the_log() -> Non
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_each_call_takes_effect_once_while_servers_fail() -> None:
     async with Cluster(Objects, seed=3, snapshot_entries=20) as cluster:
         taken: list[int] = []
@@ -159,7 +160,7 @@ def test_snapshot_replaces_the_whole_state() -> None:
     assert [*lagging.capture()] == [*saved.capture()]
 
 
-@virtual_time
+@virtual
 async def test_owner_stops_holding_a_lock_that_it_cannot_renew() -> None:
     """It renews after a third of the lease, and the clock of the cluster may run faster."""
     async with Cluster(Objects, 1) as cluster:
@@ -172,7 +173,7 @@ async def test_owner_stops_holding_a_lock_that_it_cannot_renew() -> None:
         assert not lock.is_held
 
 
-@virtual_time
+@virtual
 async def test_waiter_acquires_a_released_lock_quickly_with_few_writes() -> None:
     async with Cluster(Objects, 1) as cluster:
         server = cluster.servers[1]
@@ -190,7 +191,7 @@ async def test_waiter_acquires_a_released_lock_quickly_with_few_writes() -> None
         assert not [task for task in asyncio.all_tasks() if "Lock." in repr(task)]
 
 
-@virtual_time
+@virtual
 async def test_lock_cannot_be_released_while_it_is_still_being_acquired() -> None:
     async with Cluster(Objects, 1) as cluster:
         first, second = (Lock(cluster.servers[1], "report") for _ in range(2))
@@ -207,7 +208,7 @@ async def test_lock_cannot_be_released_while_it_is_still_being_acquired() -> Non
         await first.release()
 
 
-@virtual_time
+@virtual
 async def test_detached_task_is_kept_alive_until_it_is_done() -> None:
     """The event loop has only weak references to its tasks."""
 
@@ -223,7 +224,7 @@ async def test_detached_task_is_kept_alive_until_it_is_done() -> None:
     assert task() is None
 
 
-@virtual_time
+@virtual
 async def test_objects_have_a_blocking_api_for_threads() -> None:
     def use(server: raft.BlockingServer[object]) -> object:
         with Lock(server, "report") as number:
@@ -284,7 +285,7 @@ def test_failed_blocking_release_leaves_a_waiting_acquire_alone(
     first.release()
 
 
-@virtual_time
+@virtual
 async def test_dictionary_supports_conditional_and_bulk_operations() -> None:
     async with Cluster(Objects) as cluster:
         one, two, _ = (Dict[Any](server, "settings") for server in cluster.servers.values())
@@ -311,7 +312,7 @@ async def test_dictionary_supports_conditional_and_bulk_operations() -> None:
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_new_operations_wait_until_no_server_runs_release_1_1() -> None:
     async with Cluster(Objects) as cluster:
         await restart_as(cluster, 3, Release.VERSIONS)
@@ -344,7 +345,7 @@ async def test_new_operations_wait_until_no_server_runs_release_1_1() -> None:
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_blocking_take_waits_for_an_item_without_log_entries() -> None:
     async with Cluster(Objects) as cluster:
         one, two, three = (Queue[str | None](server, "jobs") for server in cluster.servers.values())
@@ -365,7 +366,7 @@ async def test_blocking_take_waits_for_an_item_without_log_entries() -> None:
 
 
 @pytest.mark.parametrize("block", [False, True])
-@virtual_time
+@virtual
 async def test_cancelled_take_returns_its_item_to_the_queue(block: bool) -> None:
     async with Cluster(Objects) as cluster:
         jobs = Queue[int](cluster.servers[1], "jobs")
@@ -388,7 +389,7 @@ async def test_cancelled_take_returns_its_item_to_the_queue(block: bool) -> None
 
 
 @pytest.mark.parametrize("timeout", [0, 2, pytest.param(15, marks=pytest.mark.slow)])
-@virtual_time
+@virtual
 async def test_each_call_honors_its_timeout_without_quorum(timeout: float) -> None:
     async with Cluster(Objects) as cluster:
         server = await cluster.leader()
@@ -419,7 +420,7 @@ async def test_each_call_honors_its_timeout_without_quorum(timeout: float) -> No
 
 
 @pytest.mark.parametrize(("timeout", "lost_seconds"), [(None, 9), (500, 38), (500, 100)])
-@virtual_time
+@virtual
 async def test_call_whose_responses_are_lost_is_applied_once(
     timeout: float | None, lost_seconds: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -445,7 +446,7 @@ async def test_call_whose_responses_are_lost_is_applied_once(
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_slow_response_does_not_extend_how_long_a_lock_counts_as_held(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -477,7 +478,7 @@ async def take_tokens(*servers: raft.Server[Any]) -> list[int]:
     return tokens
 
 
-@virtual_time
+@virtual
 async def test_tokens_grow_across_repeated_restores(tmp_path: Path) -> None:
     backup = tmp_path / "backup"
     async with Cluster(Objects, 1) as cluster:
@@ -494,7 +495,7 @@ async def test_tokens_grow_across_repeated_restores(tmp_path: Path) -> None:
     assert tokens == sorted(set(tokens))
 
 
-@virtual_time
+@virtual
 async def test_tokens_grow_across_a_forced_new_cluster() -> None:
     async with Cluster(Objects) as cluster:
         await Counter(cluster.servers[1], "visits").add()
@@ -509,7 +510,7 @@ async def test_tokens_grow_across_a_forced_new_cluster() -> None:
 
 
 @pytest.mark.parametrize("unknown_at", [0, 1, None])
-@virtual_time
+@virtual
 async def test_write_is_reported_as_dropped_only_if_every_attempt_was(
     unknown_at: int | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -527,7 +528,7 @@ async def test_write_is_reported_as_dropped_only_if_every_attempt_was(
         assert len(attempts) > 2
 
 
-@virtual_time
+@virtual
 async def test_lock_is_renewed_after_each_failed_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
     async def fail(command: bytes, timeout: float) -> None:
         raise raft.ProposalDropped("no leader")
@@ -543,7 +544,7 @@ async def test_lock_is_renewed_after_each_failed_renewal(monkeypatch: pytest.Mon
                 assert lock.is_held
 
 
-@virtual_time
+@virtual
 async def test_write_is_not_retried_once_its_deduplication_record_may_have_expired(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

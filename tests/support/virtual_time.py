@@ -10,20 +10,21 @@ import asyncio
 import functools
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import ParamSpec
+from typing import ParamSpec, TypeVar
 
 from raft.testing import VirtualLoop
 
 P = ParamSpec("P")
+T = TypeVar("T")
 
 
-def virtual(test: Callable[P, Coroutine[None, None, None]]) -> Callable[P, None]:
+def virtual(test: Callable[P, Coroutine[None, None, T]]) -> Callable[P, T]:
     """Make a test of a coroutine function, which runs in a virtual loop."""
 
     @functools.wraps(test)
-    def run(*args: P.args, **kwargs: P.kwargs) -> None:
+    def run(*args: P.args, **kwargs: P.kwargs) -> T:
         with asyncio.Runner(loop_factory=VirtualLoop) as runner, no_loose_errors(runner.get_loop()):
-            runner.run(test(*args, **kwargs))
+            return runner.run(test(*args, **kwargs))
 
     return run
 

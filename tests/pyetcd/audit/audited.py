@@ -4,8 +4,7 @@ import asyncio
 import base64
 import json
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection, HTTPResponse
 from pathlib import Path
@@ -16,17 +15,9 @@ from pyetcd.protocol.messages import Message
 from pyetcd.protocol.messages import auth_service as auth
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.row import Json
-from scripts.harness.processes import free_port
+from scripts.harness.processes import free_port, wait_for
 
 PASSWORD = "hunter2"
-
-
-def eventually(find: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + 20
-    while not (found := find()):
-        assert time.monotonic() < deadline, "timed out"
-        time.sleep(0.005)
-    return found
 
 
 def read_records(directory: Path, pattern: str = "*.log") -> list[Any]:
@@ -87,7 +78,7 @@ class Audited:
         return [record for record in found if fields.items() <= record.items()]
 
     def wait_for(self, **fields: object) -> Any:
-        return eventually(lambda: self.records(**fields))[-1]
+        return wait_for(lambda: self.records(**fields))[-1]
 
 
 @contextmanager

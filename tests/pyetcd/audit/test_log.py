@@ -6,7 +6,7 @@ import json
 import os
 import socket
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -22,6 +22,7 @@ from pyetcd.base.system.log_outputs import JOURNAL, JournalHandler, LogFile
 from pyetcd.config import ConfigError, parse
 from pyetcd.config.audit import MIN_BYTES, AuditConfig
 from tests.pyetcd.audit.audited import read_records
+from tests.support.polling import until
 
 
 class Disk:
@@ -63,12 +64,6 @@ async def running(output: object = "") -> AsyncIterator[AuditLog]:
         yield audit
     finally:
         await audit.close()
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.002)
 
 
 def metric(audit: AuditLog, name: str) -> dict[Any, float]:

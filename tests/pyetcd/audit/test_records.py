@@ -33,7 +33,8 @@ from pyetcd.v3.machine.commands import AddRole
 from pyetcd.v3.methods import METHODS, PUBLIC
 from pyetcd.v3.row import Effect, Touches
 from pyetcd.v3.services.audit import V3Audit
-from tests.pyetcd.audit.audited import PASSWORD, audited, basic, eventually, read_records
+from scripts.harness.processes import wait_for
+from tests.pyetcd.audit.audited import PASSWORD, audited, basic, read_records
 from tests.pyetcd.member_world import World, append_uncommitted, in_loop
 from tests.pyetcd.v3.filled import KEY, LEASE, filled
 
@@ -145,7 +146,7 @@ def test_password_in_a_peer_url_is_in_no_record_or_log_line(tmp_path: Path, capl
         added = member.call("Cluster.MemberAdd", MemberAddRequest(urls, isLearner=True))
         member.call("Cluster.MemberUpdate", MemberUpdateRequest(int(added["member"]["ID"]), urls))
         member.call("Cluster.MemberAdd", MemberAddRequest([f"{urls[0]}/path"]))
-        eventually(lambda: "no connection with" in caplog.text)
+        wait_for(lambda: "no connection with" in caplog.text)
     applied = member.records(outcome="applied")
     assert [record["target"]["peer_urls"] for record in applied] == [member.url] * 2
     assert PASSWORD not in json.dumps(member.records()) + caplog.text
@@ -172,7 +173,7 @@ def test_permission_is_checked_again_after_the_wait_for_a_record(
         alice = basic("alice") if api == "v2" else member.log_in("alice")
         monkeypatch.setattr(Event, "start", hold)
         status = client.submit(member.http, verb, path, body, alice)
-        [resume] = eventually(lambda: held)
+        [resume] = wait_for(lambda: held)
         member.call("Auth.UserRevokeRole", auth.AuthUserRevokeRoleRequest("alice", "root"), root)
         resume()
         assert status.result() == (401 if api == "v2" else 403)

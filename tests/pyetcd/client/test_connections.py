@@ -10,7 +10,7 @@ from pyetcd.client import connections, http, pool
 from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.connections import MAX_REQUESTS, Connections
 from pyetcd.client.request import EndpointRequest
-from raft.testing.virtual_time import virtual_time
+from tests.support.virtual_time import virtual
 
 URL = "http://127.0.0.1:1"
 
@@ -51,7 +51,7 @@ def ask(transport: Connections, *, is_urgent: bool = False) -> Awaitable[object]
     return transport.exchange(URL, f"{URL}/", request, {}, None)
 
 
-@virtual_time
+@virtual
 async def test_requests_do_not_time_out_in_a_queue_that_moves(peers: list[Peer]) -> None:
     transport = Connections(None, 3, 0)
     await asyncio.gather(*(ask(transport) for _ in range(4 * MAX_REQUESTS)))
@@ -59,7 +59,7 @@ async def test_requests_do_not_time_out_in_a_queue_that_moves(peers: list[Peer])
     assert [peer.is_closed for peer in peers] == [True] * MAX_REQUESTS
 
 
-@virtual_time
+@virtual
 async def test_successive_urgent_requests_share_a_connection(peers: list[Peer]) -> None:
     transport = Connections(None, 3, 0)
     for _ in range(3):
@@ -68,7 +68,7 @@ async def test_successive_urgent_requests_share_a_connection(peers: list[Peer]) 
     assert len(peers) == 1
 
 
-@virtual_time
+@virtual
 async def test_requests_use_the_event_loop_again_after_blocking(peers: list[Peer]) -> None:
     transport = Connections(None, 3, 0)
     with transport.blocking():

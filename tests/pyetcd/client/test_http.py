@@ -14,7 +14,7 @@ from pyetcd.client.http import BadAnswer, Connection
 from pyetcd.client.transport import Address, split_url
 from scripts.harness.processes import wait_for
 from tests.pyetcd.client.scripted import Scripted
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 OK = b"HTTP/1.1 200 OK\r\n"
 SIZED = OK + b"Content-Length: 7\r\n\r\nab\r\ncde"

@@ -6,8 +6,8 @@ from itertools import pairwise
 from pyetcd.client.errors import Refused, Unavailable
 from pyetcd.client.outage import Outage
 from raft.sim import SECOND, Options, World
-from raft.testing.virtual_time import virtual_time
 from scripts.sim.coordination.loop import ClientLoop
+from tests.support.virtual_time import virtual
 
 
 def retry(tasks: int, is_down) -> tuple[list[float], list[float]]:
@@ -52,7 +52,7 @@ def test_tasks_that_keep_failing_do_not_starve_another() -> None:
     assert successes[0] < 31
 
 
-@virtual_time
+@virtual
 async def test_each_outage_is_logged_and_begins_with_a_short_delay(caplog) -> None:
     outage, loop = Outage(), asyncio.get_running_loop()
 
@@ -67,7 +67,7 @@ async def test_each_outage_is_logged_and_begins_with_a_short_delay(caplog) -> No
     assert len(caplog.records) == 2
 
 
-@virtual_time
+@virtual
 async def test_task_that_is_rejected_does_not_leave_the_others_waiting() -> None:
     outage, failures = Outage(), [Refused(400), Unavailable(()), Unavailable(())]
 

@@ -12,7 +12,7 @@ from pyetcd.client.errors import Closed
 from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import NoAnswer, Transport
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 pytestmark = pytest.mark.asyncio
 

@@ -16,6 +16,7 @@ from pyetcd.ctl.local_ui.server import LocalServer
 from pyetcd.http import Listener, bind
 from pyetcd.proxy.forwarding import Relay, read_line
 from tests.pyetcd.proxy.proxies import LIMITS, refused_url
+from tests.support.polling import until
 
 pytestmark = pytest.mark.asyncio
 
@@ -86,12 +87,6 @@ class Page:
         text = (await self.send("POST", f"{self.at(url)}/ui/caller", b"{}", **headers))[2]
         fields = json.loads(text)
         return fields.get("user") or fields["message"]
-
-
-async def until(condition):
-    async with asyncio.timeout(20):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.005)
 
 
 async def test_only_own_pages_with_the_secret_reach_a_member():

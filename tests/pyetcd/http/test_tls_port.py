@@ -15,7 +15,7 @@ from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.testing.certificates import Authority
 from raft.transport.addresses import close_ports
 from tests.raft.transport.conftest import Run, run
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 __all__ = ["run"]
 

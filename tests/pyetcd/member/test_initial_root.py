@@ -15,9 +15,9 @@ from pyetcd.v2.state import V2State
 from pyetcd.v2.users import V2Auth
 from pyetcd.v3.machine import commands as v3_commands
 from pyetcd.v3.machine.state import V3State
-from raft.testing import virtual_time
 from scripts.sim.bootstrap.site import Site
 from scripts.sim.machine import Machine
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.slow
 
@@ -95,7 +95,7 @@ async def stop(site: Site) -> None:
 @pytest.mark.parametrize(
     "passwords", [["a"], ["a", "b", "c"], ["", "a", "a"], ["a", "", "a"], ["a", "a", ""]]
 )
-@virtual_time
+@virtual
 async def test_members_that_start_together_agree_on_one_password(
     tmp_path: Path, passwords: list[str], state: str
 ) -> None:
@@ -106,7 +106,7 @@ async def test_members_that_start_together_agree_on_one_password(
 
 @pytest.mark.parametrize("state", [NEW, AUTO])
 @pytest.mark.parametrize("holder", range(3))
-@virtual_time
+@virtual
 async def test_members_without_the_password_follow_a_running_one(
     tmp_path: Path, holder: int, state: str
 ) -> None:
@@ -117,7 +117,7 @@ async def test_members_without_the_password_follow_a_running_one(
         assert await serve(site) == "a"
 
 
-@virtual_time
+@virtual
 async def test_member_with_another_password_warns(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -131,7 +131,7 @@ async def test_member_with_another_password_warns(
         assert caplog.text.count("different root password") == 1
 
 
-@virtual_time
+@virtual
 async def test_whitespace_around_the_password_is_reported(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -143,7 +143,7 @@ async def test_whitespace_around_the_password_is_reported(
 
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("step", ["log written", "root locked", "v3 password set"])
-@virtual_time
+@virtual
 async def test_crash_during_the_first_start_never_leaves_the_cluster_open(
     tmp_path: Path, step: str, size: int
 ) -> None:
@@ -164,7 +164,7 @@ async def test_crash_during_the_first_start_never_leaves_the_cluster_open(
         assert await serve(site)
 
 
-@virtual_time
+@virtual
 async def test_locked_cluster_waits_until_a_member_has_the_password(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         configure(site, ["a", "", ""], NEW)
@@ -184,7 +184,7 @@ async def test_locked_cluster_waits_until_a_member_has_the_password(tmp_path: Pa
         assert await serve(site) == "b"
 
 
-@virtual_time
+@virtual
 async def test_member_that_sets_the_password_says_so(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -196,7 +196,7 @@ async def test_member_that_sets_the_password_says_so(
         assert await site.wait(lambda: "is setting the new cluster's root password" in caplog.text)
 
 
-@virtual_time
+@virtual
 async def test_existing_open_cluster_stays_open(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -216,7 +216,7 @@ async def test_existing_open_cluster_stays_open(
         assert await serve(site, first) == ""
 
 
-@virtual_time
+@virtual
 async def test_later_starts_neither_reset_nor_need_the_password(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         first, second, _ = site.machines
@@ -238,7 +238,7 @@ async def test_later_starts_neither_reset_nor_need_the_password(tmp_path: Path) 
         assert await serve(site) == ""
 
 
-@virtual_time
+@virtual
 async def test_member_starts_if_root_has_no_password_in_either_api(tmp_path: Path) -> None:
     async with Site(tmp_path, 1) as site:
         (machine,) = site.machines
@@ -255,7 +255,7 @@ async def test_member_starts_if_root_has_no_password_in_either_api(tmp_path: Pat
         assert v2_auth(machine).password_hash("root") == LOCKED
 
 
-@virtual_time
+@virtual
 async def test_initial_root_alone_does_not_count_as_client_data(tmp_path: Path) -> None:
     async with Site(tmp_path, 1) as site:
         (machine,) = site.machines

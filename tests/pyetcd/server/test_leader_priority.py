@@ -11,7 +11,7 @@ from pyetcd.server.leadership.leader_priority import LeaderPriority, introduce
 from raft import Configuration, Leadership
 from raft.consensus.progress import ProgressState
 from raft.consensus.state import FollowerStatus
-from raft.testing import virtual_time
+from tests.support.virtual_time import virtual
 
 
 class World:
@@ -79,7 +79,7 @@ class World:
     ("priorities", "moves"),
     [((0, 0, 0), []), ((2, 2, 1), []), ((0, 1, 2), [3]), ((1, 10, 9), [2]), ((0, 1, 1), [2])],
 )
-@virtual_time
+@virtual
 async def test_leader_hands_over_to_the_highest_priority_above_its_own(
     priorities: tuple[int, ...], moves: list[int]
 ) -> None:
@@ -100,7 +100,7 @@ FAULTS: dict[str, Callable[[World], object]] = {
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-@virtual_time
+@virtual
 async def test_member_that_is_not_healthy_for_the_whole_wait_is_skipped(fault: str) -> None:
     world = World(0, 1, 2)
     await asyncio.sleep(4)
@@ -110,7 +110,7 @@ async def test_member_that_is_not_healthy_for_the_whole_wait_is_skipped(fault: s
 
 
 @pytest.mark.parametrize(("can_commit", "moves"), [(True, [2]), (False, [])])
-@virtual_time
+@virtual
 async def test_leader_with_a_hung_disk_hands_over_if_a_successor_can_be_elected(
     can_commit: bool, moves: list[int]
 ) -> None:
@@ -120,7 +120,7 @@ async def test_leader_with_a_hung_disk_hands_over_if_a_successor_can_be_elected(
     assert world.moves == moves
 
 
-@virtual_time
+@virtual
 async def test_member_that_handed_over_because_of_its_disk_leads_again_once_it_recovers() -> None:
     world = World(1, 2, transferred_by=2)
     world.followers[2].disk_stalled = True
@@ -130,7 +130,7 @@ async def test_member_that_handed_over_because_of_its_disk_leads_again_once_it_r
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_wait_doubles_with_each_crash_until_the_member_has_led_for_long() -> None:
     world, waits = World(0, 1), []
     for led_seconds in [1] * 8 + [600, 1]:
@@ -140,7 +140,7 @@ async def test_wait_doubles_with_each_crash_until_the_member_has_led_for_long() 
     assert waits == [5, 10, 20, 40, 80, 160, 320, 600, 600, 5]
 
 
-@virtual_time
+@virtual
 async def test_wait_doubles_after_a_failed_transfer() -> None:
     world = World(0, 1)
     world.refuses = True
@@ -151,14 +151,14 @@ async def test_wait_doubles_after_a_failed_transfer() -> None:
 @pytest.mark.parametrize(
     ("priorities", "seconds"), [((0, 1, 0), 600), ((0, 0, 1), 600), ((1, 0, 2), 5)]
 )
-@virtual_time
+@virtual
 async def test_manual_transfer_overrides_the_priorities_for_ten_minutes(
     priorities: tuple[int, ...], seconds: int
 ) -> None:
     assert await World(*priorities, transferred_by=2).seconds_until_move() == seconds
 
 
-@virtual_time
+@virtual
 async def test_restart_of_the_previous_leader_lifts_the_override() -> None:
     world = World(0, 1, transferred_by=2)
     await asyncio.sleep(60.1)
@@ -166,7 +166,7 @@ async def test_restart_of_the_previous_leader_lifts_the_override() -> None:
     assert await world.seconds_until_move() == 5
 
 
-@virtual_time
+@virtual
 async def test_stopping_member_ranks_only_healthy_successors_and_starts_no_transfer() -> None:
     world = World(0, 1, 2)
     FAULTS["behind"](world)

@@ -16,6 +16,7 @@ import pytest
 from pyetcd.client import AsyncClient, Client, LeaseLost, Unavailable
 from pyetcd.testing import ClientLink, Cluster, Server
 from pyetcd.testing.gateway import call
+from scripts.harness.processes import wait_for
 from tests.pyetcd.client.v3.servers import command_of
 from tests.pyetcd.testing.calls import SECONDS, put_for, stop_clock
 
@@ -68,11 +69,6 @@ def process(link: ClientLink, key: str) -> Iterator[None]:
             yield
         finally:
             child.kill()
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    while not condition():
-        time.sleep(0.001)
 
 
 def keys(etcd: Server) -> list[str]:
@@ -147,7 +143,7 @@ async def test_lock_passes_to_the_next_waiter(etcd: Server) -> None:
         with suppress(LeaseLost):
             async with holder.lock("l") as lock:
                 waiter = asyncio.create_task(wait_for_lock())
-                await asyncio.to_thread(wait_until, lambda: lock.key in etcd.watched())
+                await asyncio.to_thread(wait_for, lambda: lock.key in etcd.watched())
                 link.crash()
                 etcd.advance(10, keep_alive=True)
                 assert await waiter > lock.token
@@ -215,7 +211,7 @@ def test_crash_drops_connections_and_refuses_new_ones_until_healed(etcd: Server)
         link.crash()
         with pytest.raises(Unavailable, match="refused"):
             client.put("k", "v")
-        wait_until(lambda: not etcd.watched())
+        wait_for(lambda: not etcd.watched())
         link.heal()
         client.put("k", "v")
 

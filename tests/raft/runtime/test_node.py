@@ -11,8 +11,8 @@ from raft.errors import NotLeader
 from raft.messages import Heartbeat, HeartbeatResponse, InstallSnapshot, PreVote, ProbeDisk, Propose
 from raft.runtime.disk_threads import DiskThread
 from raft.storage.snapshots import read_snapshot
-from raft.testing import virtual_time
 from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World, in_loop
+from tests.support.virtual_time import virtual
 
 
 def pair(directory: Path) -> list[World]:
@@ -361,7 +361,7 @@ async def test_stopped_node_refuses_requests_and_ignores_events(tmp_path: Path):
 
 @pytest.mark.sources_only("a method of the node is replaced")
 @pytest.mark.parametrize("recovery", ["delivery", "new connection"])
-@virtual_time
+@virtual
 async def test_delay_after_failed_snapshots_doubles_and_resets_on_recovery(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, recovery: str
 ):

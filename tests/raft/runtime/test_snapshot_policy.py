@@ -9,15 +9,17 @@ import pytest
 from raft import ProposalDropped
 from raft.runtime.snapshot_policy import RETRY_SECONDS
 from raft.server.snapshots.server_snapshots import ServerSnapshots
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from tests.raft.server.applications import Counter
+from tests.support.virtual_time import virtual
 
 
-@virtual_time
+@virtual
 async def test_full_disk_leads_to_a_snapshot_which_frees_the_log() -> None:
     saved: list[float] = []
+    log = SimpleNamespace(size_since=int, has_gap=False)
     core = SimpleNamespace(
-        applied_index=5, snapshot_index=5, disk_full=True, log=SimpleNamespace(size_since=int)
+        applied_index=5, snapshot_index=5, disk_full=True, needs_snapshot=False, log=log
     )
     node: Any = SimpleNamespace(core=core, save_snapshot=saved.append)
     state: Any = SimpleNamespace(is_behind=False, is_capturing=False, expected_bytes=0)
@@ -36,7 +38,7 @@ async def test_full_disk_leads_to_a_snapshot_which_frees_the_log() -> None:
     assert len(saved) == 1
 
 
-@virtual_time
+@virtual
 async def test_each_abandoned_snapshot_delays_the_next_attempt() -> None:
     attempts: list[Any] = []
     core = SimpleNamespace(
@@ -60,7 +62,7 @@ async def test_each_abandoned_snapshot_delays_the_next_attempt() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_log_that_has_filled_all_disks_is_replaced_by_a_snapshot() -> None:
     async with Cluster(Counter, snapshot_entries=1_000_000) as cluster:
         for server_id in cluster.servers:

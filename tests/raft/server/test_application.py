@@ -10,9 +10,9 @@ from raft.errors import CaptureFailed, RaftError
 from raft.server import application
 from raft.server.application import MAX_COMMAND_BYTES, Runner
 from raft.server.state.capture import Capture
-from raft.testing import virtual_time
 from raft.types import NORMAL, Entry
 from tests.raft.server.applications import Counter, LazyCounter
+from tests.support.virtual_time import virtual
 
 
 class Chunks:
@@ -186,7 +186,7 @@ def test_application_cannot_be_reused_if_its_initial_state_is_unknown() -> None:
         runner.begin()
 
 
-@virtual_time
+@virtual
 async def test_capture_that_was_cancelled_does_not_look_complete() -> None:
     capture = Capture(iter([b"a", b"b"]), lambda: None)
     assert next(capture) == b"a"

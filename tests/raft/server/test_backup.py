@@ -9,9 +9,10 @@ from raft import CorruptRecord, InvalidRequest, RaftError, Server
 from raft.objects import Counter, Objects
 from raft.storage.disk import DiskStorage, StorageConfig
 from raft.storage.filesystem import DiskFiles
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from raft.types import Configuration, SnapshotMeta
 from tests.raft.storage.crash_files import UnflushedFiles
+from tests.support.virtual_time import virtual
 
 
 async def save(path: Path, number: int) -> None:
@@ -23,7 +24,7 @@ async def save(path: Path, number: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_new_cluster_starts_from_the_backup(tmp_path: Path) -> None:
     path = tmp_path / "backup"
     await save(path, 5)
@@ -42,7 +43,7 @@ async def test_new_cluster_starts_from_the_backup(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_initial_members_need_the_same_backup(tmp_path: Path) -> None:
     await save(tmp_path / "one", 5)
     await save(tmp_path / "two", 6)
@@ -57,7 +58,7 @@ async def test_initial_members_need_the_same_backup(tmp_path: Path) -> None:
                 await cluster.stop(server_id)  # Their states differ.
 
 
-@virtual_time
+@virtual
 async def test_invalid_backup_creates_nothing(tmp_path: Path) -> None:
     await save(tmp_path / "good", 5)
     data = bytearray((tmp_path / "good").read_bytes())
@@ -80,7 +81,7 @@ async def test_invalid_backup_creates_nothing(tmp_path: Path) -> None:
         Server(1, Objects(), tmp_path, "http://127.0.0.1:7001", backup=tmp_path / "good")
 
 
-@virtual_time
+@virtual
 async def test_failed_backup_leaves_no_file(tmp_path: Path) -> None:
     async with Cluster(Objects, 1) as cluster:
         (tmp_path / "directory").mkdir()
@@ -92,7 +93,7 @@ async def test_failed_backup_leaves_no_file(tmp_path: Path) -> None:
         assert os.listdir(tmp_path) == ["directory"]
 
 
-@virtual_time
+@virtual
 async def test_backup_is_flushed_before_it_gets_its_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,7 +109,7 @@ async def test_backup_is_flushed_before_it_gets_its_name(
     assert (path.stat().st_size, False) in flushes
 
 
-@virtual_time
+@virtual
 async def test_snapshot_of_another_program_is_not_a_backup(tmp_path: Path) -> None:
     storage = DiskStorage.create(StorageConfig(tmp_path, segment_bytes=8192), b"", UnflushedFiles())
     writer = storage.begin_snapshot(SnapshotMeta(1, 1, Configuration(voters=(1,))))

@@ -13,9 +13,10 @@ from unittest.mock import AsyncMock
 import pytest
 
 import raft
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from scripts.harness.processes import free_port
 from tests.raft.server.applications import Counter
+from tests.support.virtual_time import virtual
 
 
 def make(directory: Path) -> raft.BlockingServer[int]:
@@ -142,7 +143,7 @@ def test_monkey_patched_threads_are_reported(tmp_path: Path) -> None:
     assert "InvalidRequest: gevent or eventlet has replaced the threads" in done.stderr
 
 
-@virtual_time
+@virtual
 async def test_synchronous_function_runs_in_virtual_time() -> None:
     def count(server: raft.BlockingServer[int]) -> int:
         assert threading.current_thread() is not threading.main_thread()

@@ -12,9 +12,10 @@ from raft import RaftError
 from raft.server.divergence import consistency_check
 from raft.server.divergence.state_check import StateCheck
 from raft.server.membership.releases import Release
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from tests.raft.server.applications import Counter
 from tests.raft.server.old_releases import restart_as
+from tests.support.virtual_time import virtual
 
 
 class Doubled(Counter):
@@ -44,7 +45,7 @@ def with_own_results() -> Callable[[], Counter]:
     return Named
 
 
-@virtual_time
+@virtual
 async def test_unversioned_program_change_stops_its_server() -> None:
     async with Cluster(Counter) as cluster:
         for _ in range(5):
@@ -59,7 +60,7 @@ async def test_unversioned_program_change_stops_its_server() -> None:
         assert await cluster.servers[1].propose(b"1") == 52
 
 
-@virtual_time
+@virtual
 async def test_program_change_is_also_detected_alongside_release_1_1(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -76,7 +77,7 @@ async def test_program_change_is_also_detected_alongside_release_1_1(
         await cluster.stop(1)
 
 
-@virtual_time
+@virtual
 async def test_tie_alongside_release_1_1_stops_no_server_and_is_checked_again(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -102,7 +103,7 @@ async def test_tie_alongside_release_1_1_stops_no_server_and_is_checked_again(
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_leader_compares_the_states_after_many_commands(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -120,7 +121,7 @@ async def test_leader_compares_the_states_after_many_commands(
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_leader_compares_states_ten_seconds_after_a_command() -> None:
     class DoubledSeven(Counter):
         def apply(self, command: bytes) -> int:
@@ -139,7 +140,7 @@ async def test_leader_compares_states_ten_seconds_after_a_command() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_results_may_differ_while_the_states_are_equal(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -155,7 +156,7 @@ async def test_results_may_differ_while_the_states_are_equal(
         assert "`capture` omits part of the state" in caplog.text
 
 
-@virtual_time
+@virtual
 async def test_new_version_that_treats_old_commands_differently_is_reported(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -168,7 +169,7 @@ async def test_new_version_that_treats_old_commands_differently_is_reported(
         await cluster.stop(1)
 
 
-@virtual_time
+@virtual
 async def test_new_version_that_keeps_the_old_behaviour_is_not_reported(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -180,7 +181,7 @@ async def test_new_version_that_keeps_the_old_behaviour_is_not_reported(
         assert "different results" not in caplog.text
 
 
-@virtual_time
+@virtual
 async def test_program_without_results_can_return_a_digest_of_its_state() -> None:
     class Silent(Counter):
         def apply(self, command: bytes) -> None:  # type: ignore[override]
@@ -202,7 +203,7 @@ async def test_program_without_results_can_return_a_digest_of_its_state() -> Non
         await cluster.stop(1)
 
 
-@virtual_time
+@virtual
 async def test_large_result_is_not_traversed() -> None:
     class State(dict[int, int]):
         def items(self) -> Any:
@@ -218,7 +219,7 @@ async def test_large_result_is_not_traversed() -> None:
         assert len(await cluster.servers[1].propose(b"2")) == 2
 
 
-@virtual_time
+@virtual
 async def test_digest_that_raises_stops_no_server(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -233,7 +234,7 @@ async def test_digest_that_raises_stops_no_server(
     assert "state_digest raised KeyError('total')" in caplog.text
 
 
-@virtual_time
+@virtual
 async def test_order_of_a_captured_set_stops_no_server(caplog: pytest.LogCaptureFixture) -> None:
     numbers = itertools.count()
 

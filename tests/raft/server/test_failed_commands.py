@@ -9,9 +9,10 @@ import pytest
 from raft import CommandFailed, RaftError, Stopped
 from raft.codec import pack
 from raft.server.divergence.outcomes import REPORT_KEY, Outcomes
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from raft.types import NORMAL, Entry
 from tests.raft.server.applications import Counter
+from tests.support.virtual_time import virtual
 
 
 def numbered(*strange: int) -> type[Counter]:
@@ -50,7 +51,7 @@ class BadDivider(Divider):
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_failing_command_raises_only_for_its_caller() -> None:
     async with Cluster(Counter, snapshot_entries=5) as cluster:
         for server in cluster.servers.values():
@@ -68,7 +69,7 @@ async def test_failing_command_raises_only_for_its_caller() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_many_failing_commands_keep_their_order() -> None:
     async with Cluster(Counter) as cluster:
         commands = [b"five" if number % 3 == 0 else b"1" for number in range(90)]
@@ -81,7 +82,7 @@ async def test_many_failing_commands_keep_their_order() -> None:
         assert cluster.applications[3].total == 60
 
 
-@virtual_time
+@virtual
 async def test_only_server_on_which_a_command_raises_stops_and_recovers() -> None:
     async with Cluster(numbered(2)) as cluster:
         await cluster.servers[1].propose(b"1")
@@ -103,7 +104,7 @@ async def test_only_server_on_which_a_command_raises_stops_and_recovers() -> Non
         assert await cluster.servers[2].propose(b"1") == 10
 
 
-@virtual_time
+@virtual
 async def test_only_server_on_which_a_command_succeeds_stops() -> None:
     async with Cluster(numbered(2, 0)) as cluster:
         with pytest.raises(CommandFailed):
@@ -118,7 +119,7 @@ async def test_only_server_on_which_a_command_succeeds_stops() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_fixed_program_keeps_the_outcome_of_old_commands() -> None:
     makers = {"now": BadDivider}
     async with Cluster(lambda: makers["now"]()) as cluster:
@@ -135,7 +136,7 @@ async def test_fixed_program_keeps_the_outcome_of_old_commands() -> None:
         assert await cluster.servers[1].propose(b"0") == 330
 
 
-@virtual_time
+@virtual
 async def test_new_server_learns_that_a_command_has_failed() -> None:
     async with Cluster(Counter, 1) as cluster:
         with pytest.raises(CommandFailed):

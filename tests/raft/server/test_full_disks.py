@@ -5,15 +5,16 @@ import asyncio
 import pytest
 
 from raft import RaftError
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from tests.raft.server.applications import Counter
+from tests.support.virtual_time import virtual
 
 
 @pytest.mark.slow
 @pytest.mark.every_build
 @pytest.mark.parametrize("crashed", [[1], [1, 2, 3]])
 @pytest.mark.parametrize("full", [[2, 3], [1, 2, 3]])
-@virtual_time
+@virtual
 async def test_reads_work_after_a_crash_while_most_disks_are_full(
     full: list[int], crashed: list[int]
 ) -> None:

@@ -15,8 +15,9 @@ from raft import (
     force_new_cluster,
 )
 from raft.runtime import driver
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from tests.raft.server.applications import Counter
+from tests.support.virtual_time import virtual
 
 # A snapshot after each megabyte.
 SNAPSHOTS = {"snapshot_bytes": 1_000_000}
@@ -29,7 +30,7 @@ async def fill(cluster: Cluster[Counter]) -> None:
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_new_server_has_caught_up_before_it_becomes_a_voter() -> None:
     async with Cluster(Counter, **SNAPSHOTS) as cluster:
         await fill(cluster)
@@ -46,7 +47,7 @@ async def test_new_server_has_caught_up_before_it_becomes_a_voter() -> None:
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_call_before_the_state_arrives_waits_for_it() -> None:
     async with Cluster(Counter, **SNAPSHOTS) as cluster:
         await fill(cluster)
@@ -59,7 +60,7 @@ async def test_call_before_the_state_arrives_waits_for_it() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_adding_a_mistyped_url_leaves_the_cluster_unchanged() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
@@ -80,7 +81,7 @@ async def test_adding_a_mistyped_url_leaves_the_cluster_unchanged() -> None:
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_server_that_stops_while_joining_does_not_count_toward_quorum() -> None:
     async with Cluster(Counter, servers=1, **SNAPSHOTS) as cluster:
         await fill(cluster)
@@ -99,7 +100,7 @@ async def test_server_that_stops_while_joining_does_not_count_toward_quorum() ->
         assert await new.propose(b"1") == 42
 
 
-@virtual_time
+@virtual
 async def test_server_that_bootstrapped_its_own_cluster_cannot_be_added() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.servers[1].propose(b"1")
@@ -119,7 +120,7 @@ async def test_server_that_bootstrapped_its_own_cluster_cannot_be_added() -> Non
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_call_on_a_server_outside_the_cluster_says_that_it_must_be_added() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.start(4)
@@ -127,7 +128,7 @@ async def test_call_on_a_server_outside_the_cluster_says_that_it_must_be_added()
             await cluster.servers[4].propose(b"1")
 
 
-@virtual_time
+@virtual
 async def test_mismatched_initial_members_are_reported() -> None:
     async with Cluster(Counter, servers=1) as cluster:
         await cluster.servers[1].propose(b"1")
@@ -145,7 +146,7 @@ async def test_mismatched_initial_members_are_reported() -> None:
                 await other.propose(b"1")
 
 
-@virtual_time
+@virtual
 async def test_removed_server_stops_and_cannot_rejoin() -> None:
     async with Cluster(Counter) as cluster:
         server = cluster.servers[1]
@@ -158,7 +159,7 @@ async def test_removed_server_stops_and_cannot_rejoin() -> None:
         assert await server.propose(b"1") == 1
 
 
-@virtual_time
+@virtual
 async def test_removed_id_stays_unusable_after_a_restart_from_a_snapshot() -> None:
     async with Cluster(Counter, 2) as cluster:
         await cluster.servers[1].remove_server(2)
@@ -169,7 +170,7 @@ async def test_removed_id_stays_unusable_after_a_restart_from_a_snapshot() -> No
             await server.add_server(2, cluster.url(2))
 
 
-@virtual_time
+@virtual
 async def test_invalid_removals_are_rejected_immediately() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
@@ -189,7 +190,7 @@ async def test_invalid_removals_are_rejected_immediately() -> None:
         assert await leader.propose(b"1") == 1
 
 
-@virtual_time
+@virtual
 async def test_refusal_hint_is_cleared_once_the_server_is_reachable() -> None:
     async with Cluster(Counter, 2) as cluster:
         run = cluster.servers[1]._find_run()
@@ -204,7 +205,7 @@ async def test_refusal_hint_is_cleared_once_the_server_is_reachable() -> None:
             assert run.hint() == ""
 
 
-@virtual_time
+@virtual
 async def test_server_can_remove_itself_even_if_others_apply_the_removal_first() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
@@ -223,7 +224,7 @@ def lose_directory(cluster: Cluster[Counter], server_id: int) -> None:
     cluster._seed += 1
 
 
-@virtual_time
+@virtual
 async def test_initial_members_that_lost_their_data_do_not_bootstrap_a_second_cluster() -> None:
     async with Cluster(Counter) as cluster:
         assert await cluster.servers[3].propose(b"5") == 5
@@ -245,7 +246,7 @@ async def test_initial_members_that_lost_their_data_do_not_bootstrap_a_second_cl
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_second_bootstrapped_cluster_is_not_mixed_with_the_first() -> None:
     async with Cluster(Counter) as cluster:
         assert await cluster.servers[3].propose(b"5") == 5
@@ -265,7 +266,7 @@ async def test_second_bootstrapped_cluster_is_not_mixed_with_the_first() -> None
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_snapshots_to_a_server_with_a_full_disk_back_off(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -290,7 +291,7 @@ async def test_snapshots_to_a_server_with_a_full_disk_back_off(
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_servers_that_have_moved_are_found_again() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.servers[1].propose(b"1")
@@ -308,7 +309,7 @@ async def test_servers_that_have_moved_are_found_again() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_non_voter_has_the_state_but_does_not_count_toward_quorum() -> None:
     async with Cluster(Counter) as cluster:
         first = cluster.servers[1]
@@ -337,7 +338,7 @@ async def test_non_voter_has_the_state_but_does_not_count_toward_quorum() -> Non
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_url_of_a_moved_server_is_stored() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.servers[1].propose(b"1")

@@ -6,9 +6,10 @@ import pytest
 
 from raft import CommandFailed, ProposalDropped
 from raft.server.state.parts import KEY_BYTES, PART_BYTES, PART_KEY, Parts, divide
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from raft.types import NORMAL, Entry
 from tests.raft.server.applications import Counter
+from tests.support.virtual_time import virtual
 
 ONE = b"1" + b" " * (3 * PART_BYTES)
 SECOND = 1_000_000_000
@@ -35,7 +36,7 @@ def test_parts_survive_a_snapshot_and_duplicate_delivery() -> None:
         assert not state
 
 
-@virtual_time
+@virtual
 async def test_command_is_completed_after_a_restart_from_a_snapshot_between_its_parts() -> None:
     first, last = entries(ONE[: PART_BYTES + 1], [0, 0])
     async with Cluster(Counter, 1) as cluster:
@@ -64,7 +65,7 @@ def test_parts_from_a_crashed_server_are_discarded() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_large_commands_are_applied_once_while_leaders_fail() -> None:
     async with Cluster(Counter, snapshot_bytes=2 * PART_BYTES) as cluster:
         server = cluster.servers[1]
@@ -84,7 +85,7 @@ async def test_large_commands_are_applied_once_while_leaders_fail() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_failing_large_command_does_not_affect_later_commands() -> None:
     async with Cluster(Counter) as cluster:
         with pytest.raises(CommandFailed):

@@ -9,7 +9,8 @@ from typing import NamedTuple
 import pytest
 
 from raft import OutcomeUnknown, RaftError, Server
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
+from tests.support.virtual_time import virtual
 
 
 class Names:
@@ -109,7 +110,7 @@ class Run:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-@virtual_time
+@virtual
 async def test_commands_are_linearizable_while_servers_fail(seed: int) -> None:
     async with Cluster(Names, seed=seed, snapshot_entries=40) as cluster:
         run = Run(cluster, random.Random(seed))

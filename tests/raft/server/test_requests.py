@@ -20,11 +20,12 @@ from raft import (
     TimedOut,
     force_new_cluster,
 )
-from raft.testing import Cluster, VirtualLoop, virtual_time
+from raft.testing import Cluster, VirtualLoop
 from tests.raft.server.applications import Counter, LazyCounter
+from tests.support.virtual_time import virtual
 
 
-@virtual_time
+@virtual
 async def test_stopped_server_restarts_with_its_state() -> None:
     async with Cluster(Counter, servers=1) as cluster:
         server = cluster.servers[1]
@@ -39,7 +40,7 @@ async def test_stopped_server_restarts_with_its_state() -> None:
             await server.start()
 
 
-@virtual_time
+@virtual
 async def test_server_restarts_after_a_cancelled_stop() -> None:
     async with Cluster(Counter, servers=1) as cluster:
         server = cluster.servers[1]
@@ -52,13 +53,13 @@ async def test_server_restarts_after_a_cancelled_stop() -> None:
 
 
 def test_use_from_another_event_loop_raises_a_helpful_error() -> None:
-    server = virtual_time(Cluster(Counter, servers=1).start)(1)
+    server = virtual(Cluster(Counter, servers=1).start)(1)
     for call in (partial(server.propose, b"1"), server.read_barrier, server.stop):
         with pytest.raises(Stopped, match="within one"):
             asyncio.run(call())
 
 
-@virtual_time
+@virtual
 async def test_start_waits_for_the_last_write_of_a_killed_process(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -69,7 +70,7 @@ async def test_start_waits_for_the_last_write_of_a_killed_process(
         assert await cluster.servers[1].propose(b"1") == 1
 
 
-@virtual_time
+@virtual
 async def test_snapshots_captured_by_a_generator_lose_no_command() -> None:
     async with Cluster(LazyCounter, servers=1, snapshot_entries=30) as cluster:
         await asyncio.gather(*(cluster.servers[1].propose(b"1") for _ in range(500)))
@@ -89,7 +90,7 @@ class Slow(Counter):
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_slow_capture_keeps_the_leader_and_its_state() -> None:
     leaders: list[int] = []
     options: dict[str, Any] = {"snapshot_entries": 20, "timeout_seconds": 1}
@@ -120,7 +121,7 @@ class Pair(Slow):
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_snapshot_is_consistent_after_an_earlier_one_ran_out_of_space() -> None:
     async with Cluster(Pair, servers=1) as cluster:
         server, disk = cluster.servers[1], cluster._find_computer(1).disk
@@ -153,7 +154,7 @@ def test_server_keeps_running_if_capture_fails(
         def capture(self) -> Any:
             return capture()
 
-    @virtual_time
+    @virtual
     async def test() -> None:
         async with Cluster(Broken, snapshot_entries=10) as cluster:
             for total in range(1, 50):
@@ -166,7 +167,7 @@ def test_server_keeps_running_if_capture_fails(
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_many_concurrent_calls_all_succeed() -> None:
     async with Cluster(Counter) as cluster:
         calls = [cluster.servers[1].propose(b"1") for _ in range(2_200)]
@@ -174,7 +175,7 @@ async def test_many_concurrent_calls_all_succeed() -> None:
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_calls_without_quorum_fail_quickly() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
@@ -192,7 +193,7 @@ async def test_calls_without_quorum_fail_quickly() -> None:
         assert await leader.propose(b"0") <= 2_200 - dropped
 
 
-@virtual_time
+@virtual
 async def test_call_honors_its_timeout_argument() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
@@ -206,7 +207,7 @@ async def test_call_honors_its_timeout_argument() -> None:
             assert loop.time() - began_at < 0.6
 
 
-@virtual_time
+@virtual
 async def test_leadership_is_reported_and_transferred() -> None:
     leaders: list[int] = []
     async with Cluster(Counter, on_leader=leaders.append) as cluster:
@@ -224,7 +225,7 @@ async def test_leadership_is_reported_and_transferred() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 @pytest.mark.parametrize("cause", ["another transfer", "an election"])
 async def test_a_transfer_fails_if_a_different_server_becomes_the_leader(cause: str) -> None:
     async with Cluster(Counter, 5) as cluster:
@@ -245,7 +246,7 @@ async def test_a_transfer_fails_if_a_different_server_becomes_the_leader(cause: 
             await transfer
 
 
-@virtual_time
+@virtual
 async def test_status_shows_the_progress_of_each_server() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.servers[1].propose(b"1")
@@ -263,7 +264,7 @@ async def test_status_shows_the_progress_of_each_server() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_jobs_can_expire_by_cluster_time() -> None:
     class Times(Counter):
         def apply(self, command: bytes, context: Context) -> float:  # type: ignore[override]
@@ -276,7 +277,7 @@ async def test_jobs_can_expire_by_cluster_time() -> None:
         assert 19 < after - before < 21
 
 
-@virtual_time
+@virtual
 async def test_last_server_continues_after_the_loss_of_the_others() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.servers[2].propose(b"5")
@@ -295,7 +296,7 @@ async def test_last_server_continues_after_the_loss_of_the_others() -> None:
         assert await cluster.servers[4].propose(b"1") == 7
 
 
-@virtual_time
+@virtual
 async def test_calls_before_start_raise_a_helpful_error() -> None:
     server = Server(1, Counter(), "nowhere", "http://127.0.0.1:7001")
     assert server.leader == 0

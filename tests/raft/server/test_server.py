@@ -23,7 +23,7 @@ from scripts.harness.processes import free_port
 from scripts.harness.releases import ROOT
 from tests.raft.server import applications
 from tests.raft.server.server_cluster import Cluster, running
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 
 @pytest.mark.asyncio

@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from raft.testing.network import _End
 from tests.raft.server.applications import Counter
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.slow
 
@@ -32,7 +33,7 @@ def _five_megabits(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("_five_megabits")
 @pytest.mark.parametrize("is_forwarded", [False, True])
-@virtual_time
+@virtual
 async def test_large_commands_on_a_slow_link_cause_no_election(is_forwarded: bool) -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
@@ -49,7 +50,7 @@ async def test_large_commands_on_a_slow_link_cause_no_election(is_forwarded: boo
         assert (leader.status().role, leader.status().term) == ("leader", term)
 
 
-@virtual_time
+@virtual
 async def test_cluster_forms_with_a_round_trip_of_several_seconds() -> None:
     cluster = Cluster(Counter, heartbeat_seconds=3)
     cluster.slow_down(1.5, 1.5)

@@ -12,8 +12,9 @@ from typing import Any
 import pytest
 
 from raft import Frozen, InvalidRequest, RaftError, Server
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from tests.raft.server.applications import Counter
+from tests.support.virtual_time import virtual
 
 # Virtual time passes faster with fewer heartbeats.
 CALM: dict[str, Any] = {"heartbeat_seconds": 1, "timeout_seconds": 60}
@@ -59,7 +60,7 @@ def problems(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("changed", "stops"), [(3, False), (3, True), (4, True)])
-@virtual_time
+@virtual
 async def test_divergence_is_detected_without_command_results(
     changed: int, stops: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -90,7 +91,7 @@ async def test_divergence_is_detected_without_command_results(
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_non_voter_stops_if_its_results_also_differ() -> None:
     class Doubled(Counter):
         def apply(self, command: bytes) -> int:
@@ -106,7 +107,7 @@ async def test_non_voter_stops_if_its_results_also_differ() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_non_voters_cannot_outvote_a_voter() -> None:
     async with Cluster(Store, 1, stop_on_divergence=True, **CALM) as cluster:
         voter = cluster.servers[1]
@@ -122,7 +123,7 @@ async def test_non_voters_cannot_outvote_a_voter() -> None:
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_state_change_outside_a_command_is_detected() -> None:
     async with Cluster(Store, **CALM) as cluster:
         await cluster.leader()
@@ -134,7 +135,7 @@ async def test_state_change_outside_a_command_is_detected() -> None:
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_restart_of_all_servers_with_a_changed_program_is_reported(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -179,7 +180,7 @@ def serialized(capture: Callable[[list[int], int], bytes]) -> Callable[[], Any]:
         lambda order, first: pickle.dumps(set(order), protocol=5 if first else 4),
     ],
 )
-@virtual_time
+@virtual
 async def test_equal_states_with_different_serializations_stop_no_server(capture: Any) -> None:
     async with Cluster(serialized(capture), stop_on_divergence=True, **CALM) as cluster:
         for _ in range(2):
@@ -202,7 +203,7 @@ EXACT = CALM | {"stop_on_divergence": True, "digest": lambda store: store.captur
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_digest_function_stops_a_server_with_swapped_values_until_it_is_repaired(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -224,7 +225,7 @@ async def test_digest_function_stops_a_server_with_swapped_values_until_it_is_re
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_removing_the_diverged_server_resolves_the_incident(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -258,7 +259,7 @@ async def test_removing_the_diverged_server_resolves_the_incident(
     ],
     ids=["tie of swaps", "tie", "all differ", "reordered bytes", "swapped values"],
 )
-@virtual_time
+@virtual
 async def test_divergence_stops_no_server_unless_the_faulty_one_is_clear(programs: Any) -> None:
     each = iter(programs)
     options = CALM | {"stop_on_divergence": True}
@@ -272,7 +273,7 @@ async def test_divergence_stops_no_server_unless_the_faulty_one_is_clear(program
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_digest_function_overrides_differences_in_capture(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -297,7 +298,7 @@ async def test_digest_function_overrides_differences_in_capture(
     [([STATE, STATE, SWAPPED], False, ["3"]), ([STATE, SWAPPED, holding(b"[]")], True, [])],
     ids=["not requested", "no majority"],
 )
-@virtual_time
+@virtual
 async def test_digest_function_alone_stops_no_server(
     programs: Any, stop_on_divergence: bool, blamed: list[str], caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -314,7 +315,7 @@ async def test_digest_function_alone_stops_no_server(
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_digest_function_can_be_added_one_server_at_a_time(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -338,7 +339,7 @@ async def test_digest_function_can_be_added_one_server_at_a_time(
         (lambda store: {*store.values}, "digest must return bytes or str, not set"),
     ],
 )
-@virtual_time
+@virtual
 async def test_faulty_digest_function_is_logged_and_stops_no_server(
     digest: Any, message: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -356,7 +357,7 @@ def test_digest_must_be_an_ordinary_function(digest: Any) -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_ambiguous_order_on_all_servers_does_not_hide_a_wrong_value() -> None:
     programs = iter([holding(b"abc"), holding(b"cab"), holding(b"abd")])
     async with Cluster(lambda: next(programs)(), stop_on_divergence=True, **CALM) as cluster:
@@ -366,7 +367,7 @@ async def test_ambiguous_order_on_all_servers_does_not_hide_a_wrong_value() -> N
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_commands_during_a_check_cause_no_false_alarm(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -387,7 +388,7 @@ async def test_commands_during_a_check_cause_no_false_alarm(
 
 
 @pytest.mark.slow
-@virtual_time
+@virtual
 async def test_check_interval_scales_with_the_cost_of_a_check(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

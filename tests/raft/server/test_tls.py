@@ -11,11 +11,11 @@ import trustme
 
 from raft import TLS, InvalidRequest, ProposalDropped, Server
 from raft.server.tls import RECHECK_SECONDS, Certificates
-from raft.testing import virtual_time
 from scripts.harness.processes import free_port
 from tests.raft.server.applications import Counter
 from tests.raft.server.certificates import issue
-from tests.raft.transport.members import until
+from tests.support.polling import until
+from tests.support.virtual_time import virtual
 
 
 def make(server_id: int, urls: dict[int, str], tls: TLS, directory: Path) -> Server[int]:
@@ -77,7 +77,7 @@ async def test_stopped_server_leaves_no_timer_that_checks_its_certificates(tmp_p
     await until(lambda: len(instances()) == len(before))
 
 
-@virtual_time
+@virtual
 async def test_closed_connections_are_not_checked_for_their_ca(tmp_path: Path) -> None:
     """They may have lost their TLS state, and the error would leave the outdated ones open."""
     certificates = Certificates(issue(trustme.CA(), tmp_path))

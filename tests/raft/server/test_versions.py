@@ -8,9 +8,10 @@ import pytest
 
 from raft import CommandFailed, Context, InvalidRequest, OutcomeUnknown, RaftError, Server
 from raft.server.membership.releases import Release
-from raft.testing import Cluster, virtual_time
+from raft.testing import Cluster
 from tests.raft.server.applications import Counter
 from tests.raft.server.old_releases import restart_as
+from tests.support.virtual_time import virtual
 
 URLS = {1: "http://server1:7001", 2: "http://server2:7001", 3: "http://server3:7001"}
 
@@ -38,7 +39,7 @@ async def until_version(server: Server[Any], version: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_new_version_takes_effect_at_the_same_command_on_all_servers() -> None:
     async with Cluster(Factor, snapshot_entries=7) as cluster:
         for server_id in (1, 2, 3):
@@ -58,7 +59,7 @@ async def test_new_version_takes_effect_at_the_same_command_on_all_servers() -> 
             assert await cluster.servers[server_id].propose(b"0") == 9
 
 
-@virtual_time
+@virtual
 async def test_leader_stops_proposing_a_version_that_the_cluster_has() -> None:
     async with Cluster(Factor, 1) as cluster:
         await cluster.servers[1].propose(b"1")
@@ -71,7 +72,7 @@ async def test_leader_stops_proposing_a_version_that_the_cluster_has() -> None:
         assert server.status().last_index == last_index
 
 
-@virtual_time
+@virtual
 async def test_program_of_a_lower_version_does_not_start() -> None:
     async with Cluster(Factor, version=3) as cluster:
         assert await cluster.servers[1].propose(b"1") == 3
@@ -89,7 +90,7 @@ async def test_program_of_a_lower_version_does_not_start() -> None:
         assert await cluster.servers[2].propose(b"1") == 6
 
 
-@virtual_time
+@virtual
 async def test_new_server_of_a_lower_version_does_not_become_a_voter() -> None:
     async with Cluster(Factor, 1, version=2) as cluster:
         await cluster.servers[1].propose(b"1")
@@ -106,7 +107,7 @@ async def test_new_server_of_a_lower_version_does_not_become_a_voter() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_initial_members_need_the_same_version() -> None:
     async with Cluster(Factor, 0) as cluster:
         for server_id in (1, 2, 3):
@@ -126,7 +127,7 @@ def test_context_can_still_be_unpacked_as_a_tuple() -> None:
     assert (index, seconds, Context(7, 2.5).version) == (7, 2.5, 1)
 
 
-@virtual_time
+@virtual
 async def test_entry_from_a_later_release_stops_the_server() -> None:
     async with Cluster(Counter, 1) as cluster:
         await cluster.servers[1].propose(b"1")
@@ -135,7 +136,7 @@ async def test_entry_from_a_later_release_stops_the_server() -> None:
             await cluster.servers[1].wait_closed()
 
 
-@virtual_time
+@virtual
 async def test_absent_initial_member_does_not_block_a_failed_command() -> None:
     """A founder that has never connected is assumed to run this release."""
     async with Cluster(Counter, 0) as cluster:
@@ -167,7 +168,7 @@ def versions_of(cluster: Cluster[Any]) -> set[int]:
 @pytest.mark.slow
 @pytest.mark.every_build
 @pytest.mark.parametrize("is_down", [False, True])
-@virtual_time
+@virtual
 async def test_failed_command_does_not_lock_out_release_1_0(is_down: bool) -> None:
     async with Cluster(Counter, 0) as cluster:
         await start_upgrade(cluster, Release.REPORTS)
@@ -187,7 +188,7 @@ async def test_failed_command_does_not_lock_out_release_1_0(is_down: bool) -> No
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_failure_is_not_reported_to_a_release_that_would_apply_the_report() -> None:
     async with Cluster(Counter, 0) as cluster:
         await start_upgrade(cluster, Release.FIRST)
@@ -203,7 +204,7 @@ async def test_failure_is_not_reported_to_a_release_that_would_apply_the_report(
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_new_server_never_receives_commands_of_a_removed_version() -> None:
     class Cleaned(Factor):
         def apply(self, command: bytes, context: Context) -> int:  # type: ignore[override]
@@ -222,7 +223,7 @@ async def test_new_server_never_receives_commands_of_a_removed_version() -> None
         assert await new.propose(b"1") == 102
 
 
-@virtual_time
+@virtual
 async def test_non_voter_also_holds_back_a_new_version() -> None:
     async with Cluster(Factor, 1) as cluster:
         await cluster.start(2)

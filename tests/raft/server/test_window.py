@@ -8,7 +8,7 @@ import pytest
 
 from raft import ProposalDropped
 from raft.server.requests.window import MAX_BYTES, MAX_PROPOSALS, Window
-from raft.testing import virtual_time
+from tests.support.virtual_time import virtual
 
 PATIENCE_SECONDS = 2
 
@@ -21,7 +21,7 @@ def open_window() -> Window:
 
 
 @pytest.mark.parametrize("sizes", [[MAX_BYTES - 1, 1], [1] * MAX_PROPOSALS], ids=["bytes", "count"])
-@virtual_time
+@virtual
 async def test_each_burst_can_fill_the_window_exactly(sizes: list[int]) -> None:
     window = open_window()
     for _ in range(2):
@@ -36,7 +36,7 @@ async def test_each_burst_can_fill_the_window_exactly(sizes: list[int]) -> None:
             window.leave(size_bytes, answered=True)
 
 
-@virtual_time
+@virtual
 async def test_waiting_proposals_get_the_full_timeout_in_each_outage() -> None:
     window, clock = open_window(), asyncio.get_running_loop().time
     for _ in range(2):

@@ -15,6 +15,7 @@ from raft.transport import Transport, Tuning
 from raft.transport.addresses import close_ports
 from raft.transport.handshake import ACCEPTED, MAGIC, Hello, encode_answer
 from raft.types import Configuration, SnapshotMeta
+from tests.support.polling import until
 
 Handle = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Coroutine[None, None, None]]
 
@@ -92,13 +93,6 @@ async def closed_by(reader: asyncio.StreamReader) -> None:
                 pass
         except OSError:
             pass
-
-
-async def until(condition: Callable[[], object], seconds: float = 5.0) -> None:
-    """Return when `condition` holds; fails when it never does."""
-    async with asyncio.timeout(seconds):
-        while not condition():  # noqa: ASYNC110 - not all of it sets an event
-            await asyncio.sleep(0.001)
 
 
 def heartbeat(sender: int, recipient: int, commit: int = 0) -> Envelope:

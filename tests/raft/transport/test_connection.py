@@ -13,7 +13,8 @@ from raft.transport.handshake import MAGIC
 from raft.transport.network import Tcp
 from raft.transport.stream import PeerStream
 from tests.raft.transport.conftest import Run
-from tests.raft.transport.members import answer, frame, hello, read_hello, stranger, until
+from tests.raft.transport.members import answer, frame, hello, read_hello, stranger
+from tests.support.polling import until
 
 
 @asynccontextmanager

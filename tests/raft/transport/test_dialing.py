@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 
 from pyetcd.testing.certificates import Authority
-from raft.testing import virtual_time
 from raft.transport import Tuning
 from raft.transport.dialing import StepTimeout, begin_step, open_stream, race, step_timeout
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.dead_address import dead_address
 from tests.raft.transport.members import Member, cluster, stranger
+from tests.support.virtual_time import virtual
 
 
 class Resolver:
@@ -141,7 +141,7 @@ def test_timeouts_grow_with_the_election_timeout() -> None:
     )
 
 
-@virtual_time
+@virtual
 async def test_each_step_has_its_own_timeout_and_slow_ones_are_logged(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -178,7 +178,7 @@ async def attempt(name: str, *, seconds: float = 0, up_at: float = 0, refuses: b
     ],
     ids=["healthy", "dead", "refusing", "slow", "returning", "restarting-beside-dead"],
 )
-@virtual_time
+@virtual
 async def test_race_finds_the_working_address(
     hosts: list[dict[str, Any]], winner: str, seconds: float
 ) -> None:
@@ -194,7 +194,7 @@ async def test_race_finds_the_working_address(
     assert asyncio.all_tasks() == tasks
 
 
-@virtual_time
+@virtual
 async def test_race_discards_a_second_result_and_raises_the_first_error() -> None:
     discarded: list[str] = []
     both = [partial(attempt, "a", seconds=1), partial(attempt, "b", seconds=0.75)]

@@ -22,8 +22,8 @@ from tests.raft.transport.members import (
     install,
     read_answer,
     stranger,
-    until,
 )
+from tests.support.polling import until
 
 URLS = [(), ("http://127.0.0.1:9",), ("http://[::1",), ("http://a..b:1", "http://\xb2:9")]
 SNAPSHOTS = [b"", b"", b"\x02\x90", encode_envelopes([install(0x99, 2)])]

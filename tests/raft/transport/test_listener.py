@@ -11,15 +11,8 @@ import pytest
 
 from raft.transport.handshake import MAGIC
 from tests.raft.transport.conftest import Run
-from tests.raft.transport.members import (
-    QUICK,
-    Member,
-    closed_by,
-    cluster,
-    connection,
-    heartbeat,
-    until,
-)
+from tests.raft.transport.members import QUICK, Member, closed_by, cluster, connection, heartbeat
+from tests.support.polling import until
 
 
 def test_server_listens_on_several_addresses(run: Run) -> None:

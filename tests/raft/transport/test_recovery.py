@@ -6,11 +6,11 @@ from dataclasses import replace
 import pytest
 
 from raft.codec import encode_envelopes
-from raft.testing import virtual_time
 from raft.testing.network import Host, MemoryNetwork
 from raft.transport import Tuning
 from raft.transport.connection import dial
 from tests.raft.transport.members import Member, cluster, heartbeat, hello, install
+from tests.support.virtual_time import virtual
 
 TUNING = Tuning(last_backoff_seconds=30)
 
@@ -21,7 +21,7 @@ def pair(tuning: Tuning = TUNING) -> tuple[Member, Member, MemoryNetwork]:
     return a, b, network
 
 
-@virtual_time
+@virtual
 async def test_idle_connection_is_kept_and_a_silent_one_is_closed_each_time() -> None:
     a, b, network = pair(Tuning())
     async with cluster(a, b):
@@ -37,7 +37,7 @@ async def test_idle_connection_is_kept_and_a_silent_one_is_closed_each_time() ->
         assert a.envelopes == b.envelopes == []
 
 
-@virtual_time
+@virtual
 async def test_each_outage_is_logged_and_starts_with_a_short_backoff(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -53,7 +53,7 @@ async def test_each_outage_is_logged_and_starts_with_a_short_backoff(
             await asyncio.sleep(2 * TUNING.tick_seconds)
 
 
-@virtual_time
+@virtual
 async def test_each_overflow_of_the_send_buffer_is_reported() -> None:
     a, b, _ = pair(replace(TUNING, max_buffer_bytes=100))
     async with cluster(a, b):
@@ -64,7 +64,7 @@ async def test_each_overflow_of_the_send_buffer_is_reported() -> None:
             assert a.unreachable == [2] * count
 
 
-@virtual_time
+@virtual
 async def test_same_snapshot_is_sent_again_after_each_failure() -> None:
     a, b, _ = pair()
     async with cluster(a, b):
@@ -75,7 +75,7 @@ async def test_same_snapshot_is_sent_again_after_each_failure() -> None:
         assert a.snapshots == [(2, False), (2, True)] * 2
 
 
-@virtual_time
+@virtual
 async def test_snapshot_that_slows_to_a_trickle_after_a_fast_start_is_aborted() -> None:
     _, b, network = pair(replace(TUNING, stall_seconds=2.5, least_stall_bytes=30))
     announced = hello()._replace(snapshot=encode_envelopes([install(1, 2)]))
@@ -89,7 +89,7 @@ async def test_snapshot_that_slows_to_a_trickle_after_a_fast_start_is_aborted() 
         connection.close()
 
 
-@virtual_time
+@virtual
 async def test_refusal_is_logged_again_after_a_successful_connection(
     caplog: pytest.LogCaptureFixture,
 ) -> None:

@@ -28,8 +28,8 @@ from tests.raft.transport.members import (
     read_answer,
     read_hello,
     stranger,
-    until,
 )
+from tests.support.polling import until
 
 
 def test_members_of_different_clusters_log_the_mismatch_once(

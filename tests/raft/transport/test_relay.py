@@ -11,14 +11,15 @@ from hypothesis import strategies as st
 from raft.errors import PeerRejected
 from raft.messages import Envelope, Propose
 from raft.testing import network as memory
-from raft.testing import virtual_time
 from raft.testing.network import Host, MemoryNetwork
 from raft.transport import Tuning, resend
 from raft.transport.connection import dial
 from raft.transport.handshake import MemberRemoved
 from raft.transport.relay import MAX_TUNNELS_PER_PAIR
 from raft.transport.settings import Local
-from tests.raft.transport.members import Member, cluster, heartbeat, hello, install, until
+from tests.raft.transport.members import Member, cluster, heartbeat, hello, install
+from tests.support.polling import until
+from tests.support.virtual_time import virtual
 
 BOTH_WAYS = [(1, 3), (3, 1)]
 
@@ -56,7 +57,7 @@ async def ask_for_tunnel(network: MemoryNetwork, relay: Member, sender: int, tar
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_cut_link_is_bypassed_and_restored_repeatedly_without_losing_a_message() -> None:
     network, everyone = members()
     a, b, c = everyone
@@ -79,7 +80,7 @@ async def test_cut_link_is_bypassed_and_restored_repeatedly_without_losing_a_mes
         assert (a.unreachable, c.streams_lost, b.envelopes) == ([], [], [])
 
 
-@virtual_time
+@virtual
 async def test_only_the_broken_direction_is_relayed(caplog) -> None:
     network, everyone = members()
     a, b, c = everyone
@@ -92,7 +93,7 @@ async def test_only_the_broken_direction_is_relayed(caplog) -> None:
         assert (b.transport.relayed_links, c.transport.relayed_links) == ([(3, 1)], [])
 
 
-@virtual_time
+@virtual
 async def test_command_version_stays_known_while_the_direct_link_is_on_standby() -> None:
     network = MemoryNetwork(0)
     a, b, c = (
@@ -109,7 +110,7 @@ async def test_command_version_stays_known_while_the_direct_link_is_on_standby()
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_flapping_link_stays_relayed() -> None:
     network, everyone = members()
     a = everyone[0]
@@ -126,7 +127,7 @@ async def test_flapping_link_stays_relayed() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_slow_restarted_or_isolated_members_are_not_relayed() -> None:
     network, everyone = members()
     a, b, c = everyone
@@ -164,7 +165,7 @@ async def test_slow_restarted_or_isolated_members_are_not_relayed() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_another_relay_takes_over_when_one_fails() -> None:
     network, everyone = members(4)
     a, _, c, _ = everyone
@@ -180,7 +181,7 @@ async def test_another_relay_takes_over_when_one_fails() -> None:
         assert c.commits[-20:] == sent[-20:]
 
 
-@virtual_time
+@virtual
 async def test_relay_that_fails_to_connect_does_not_block_the_others() -> None:
     network, everyone = members(4)
     a, b, _, _ = everyone
@@ -193,7 +194,7 @@ async def test_relay_that_fails_to_connect_does_not_block_the_others() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_messages_pass_through_at_most_one_relay() -> None:
     network, everyone = members(4)
     a = everyone[0]
@@ -203,7 +204,7 @@ async def test_messages_pass_through_at_most_one_relay() -> None:
         assert [a.transport.is_connected(peer) for peer in (2, 3, 4)] == [True, True, False]
 
 
-@virtual_time
+@virtual
 async def test_snapshot_uses_the_same_relay() -> None:
     network, everyone = members()
     a, b, c = everyone
@@ -218,7 +219,7 @@ async def test_snapshot_uses_the_same_relay() -> None:
         assert len(tunnels(b)) == 2
 
 
-@virtual_time
+@virtual
 async def test_stopped_relay_closes_its_tunnels() -> None:
     network, everyone = members()
     a, b, _ = everyone
@@ -232,7 +233,7 @@ async def test_stopped_relay_closes_its_tunnels() -> None:
         assert (a.transport.hears(2), a.transport.hears(9)) == (False, False)
 
 
-@virtual_time
+@virtual
 async def test_distant_relay_is_dialed_only_once() -> None:
     network, everyone = members()
     a, b, _ = everyone
@@ -246,7 +247,7 @@ async def test_distant_relay_is_dialed_only_once() -> None:
         assert (most_tunnels, a.transport.relay_to(3)) == (1, 2)
 
 
-@virtual_time
+@virtual
 async def test_peer_that_is_removed_while_a_relay_is_dialed_leaves_no_tunnel() -> None:
     network, everyone = members()
     a, b, c = everyone
@@ -276,7 +277,7 @@ def narrow(monkeypatch: pytest.MonkeyPatch) -> set[tuple[int, int]]:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_link_that_drops_large_packets_is_relayed_in_a_quiet_cluster(narrow) -> None:
     _, everyone = members()
     async with cluster(*everyone):
@@ -292,7 +293,7 @@ async def test_link_that_drops_large_packets_is_relayed_in_a_quiet_cluster(narro
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_link_that_drops_large_packets_stays_down_without_a_relay(narrow, caplog) -> None:
     _, (a, b) = members(2)
     async with cluster(a, b):
@@ -307,7 +308,7 @@ async def test_link_that_drops_large_packets_stays_down_without_a_relay(narrow, 
         assert a.transport.is_connected(2)
 
 
-@virtual_time
+@virtual
 async def test_suspect_link_is_used_again_once_its_peer_is_rolled_back(narrow, monkeypatch) -> None:
     """An earlier release never sends the receipt that would clear the suspicion."""
     _, (a, b) = members(2)
@@ -323,7 +324,7 @@ async def test_suspect_link_is_used_again_once_its_peer_is_rolled_back(narrow, m
 # --------------------------------------------------------------------------------- who gets in
 
 
-@virtual_time
+@virtual
 async def test_relay_rejects_unknown_servers_other_clusters_and_removed_members() -> None:
     network, everyone = members()
     b = everyone[1]
@@ -341,7 +342,7 @@ async def test_relay_rejects_unknown_servers_other_clusters_and_removed_members(
         assert tunnels(b) == []
 
 
-@virtual_time
+@virtual
 async def test_relay_opens_no_tunnel_to_a_url_that_an_unknown_server_advertised() -> None:
     network, everyone = members()
     a, b, unknown = everyone
@@ -360,7 +361,7 @@ async def test_relay_opens_no_tunnel_to_a_url_that_an_unknown_server_advertised(
 @pytest.mark.slow
 @pytest.mark.every_build
 @pytest.mark.parametrize("informed", [2, 3], ids=["relay", "recipient"])
-@virtual_time
+@virtual
 async def test_removed_member_is_rejected_even_if_only_one_side_knows(informed: int) -> None:
     network, everyone = members()
     a, _, c = everyone
@@ -373,7 +374,7 @@ async def test_removed_member_is_rejected_even_if_only_one_side_knows(informed: 
         assert c.commits == [1, 2]
 
 
-@virtual_time
+@virtual
 async def test_member_that_is_removed_while_the_relay_dials_gets_no_tunnel() -> None:
     network, everyone = members()
     b = everyone[1]
@@ -390,7 +391,7 @@ async def test_member_that_is_removed_while_the_relay_dials_gets_no_tunnel() -> 
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_tunnels_are_limited_and_expire_without_harming_a_busy_one() -> None:
     network, everyone = members()
     a, b, _ = everyone
@@ -406,7 +407,7 @@ async def test_tunnels_are_limited_and_expire_without_harming_a_busy_one() -> No
         assert (len(tunnels(b)), a.transport.relay_to(3), a.unreachable) == (1, 2, [])
 
 
-@virtual_time
+@virtual
 async def test_burst_of_tunnels_does_not_displace_the_one_in_use() -> None:
     network, everyone = members()
     relay = everyone[1]
@@ -422,7 +423,7 @@ async def test_burst_of_tunnels_does_not_displace_the_one_in_use() -> None:
 
 
 @pytest.mark.parametrize("old", [1, 2, 3], ids=["sender", "relay", "recipient"])
-@virtual_time
+@virtual
 async def test_earlier_release_takes_no_part_in_relaying(old: int, monkeypatch, caplog) -> None:
     own_hello = Local.hello
 
@@ -444,7 +445,7 @@ async def test_earlier_release_takes_no_part_in_relaying(old: int, monkeypatch, 
 # ------------------------------------------------------------------------------------ resending
 
 
-@virtual_time
+@virtual
 async def test_frames_are_not_resent_to_a_restarted_member() -> None:
     """Its previous process may have delivered them."""
     _, (a, b) = members(2)
@@ -458,7 +459,7 @@ async def test_frames_are_not_resent_to_a_restarted_member() -> None:
         assert (b.commits, a.transport.is_connected(2)) == ([1], True)
 
 
-@virtual_time
+@virtual
 async def test_frames_are_not_resent_to_an_earlier_release(monkeypatch) -> None:
     """It would reject them as malformed."""
     network, (a, b) = members(2)
@@ -475,7 +476,7 @@ async def test_frames_are_not_resent_to_an_earlier_release(monkeypatch) -> None:
 
 
 @pytest.mark.parametrize(("seconds", "commits"), [(6, [1]), (30, [])])
-@virtual_time
+@virtual
 async def test_frames_are_resent_only_shortly_after_a_stream_fails(seconds, commits) -> None:
     network, (a, b) = members(2)
     async with cluster(a, b):
@@ -489,7 +490,7 @@ async def test_frames_are_resent_only_shortly_after_a_stream_fails(seconds, comm
 
 
 @pytest.mark.sources_only
-@virtual_time
+@virtual
 async def test_backlog_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resend, "MAX_BACKLOG_BYTES", 2500)
     network, everyone = members()
@@ -510,7 +511,7 @@ LINKS = st.sets(st.sampled_from(list(permutations(range(1, 5), 2))), max_size=5)
 @pytest.mark.slow
 @settings(max_examples=12)
 @given(st.lists(st.tuples(LINKS, st.sampled_from([0.2, 0.9, 1.1, 1.3, 2, 7])), max_size=8))
-@virtual_time
+@virtual
 async def test_no_message_is_delivered_twice_however_links_fail(faults) -> None:
     network, everyone = members(4)
     network.delay_seconds = (0.001, 0.05)

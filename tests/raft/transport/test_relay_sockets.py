@@ -11,8 +11,9 @@ from raft.messages import Envelope, Propose
 from raft.transport.tunnel import Via, dial_through
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.firewall import connect_around_firewall
-from tests.raft.transport.members import QUICK, Member, cluster, heartbeat, hello, install, until
+from tests.raft.transport.members import QUICK, Member, cluster, heartbeat, hello, install
 from tests.raft.transport.tls_contexts import KEY_AND_CERTIFICATE, contexts
+from tests.support.polling import until
 
 TUNING = replace(QUICK, tick_seconds=0.01, silent_ticks=100)
 

@@ -9,7 +9,6 @@ import pytest
 
 from raft.errors import PeerRejected
 from raft.messages import Envelope, Propose
-from raft.testing import virtual_time
 from raft.testing.network import MemoryNetwork
 from raft.transport import Tuning
 from raft.transport.connection import dial
@@ -17,6 +16,7 @@ from raft.transport.handshake import SPEED_TEST
 from raft.transport.tunnel import Via, dial_through
 from tests.raft.transport.bottlenecks import Bottlenecks
 from tests.raft.transport.members import Member, cluster, heartbeat
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.slow
 
@@ -66,7 +66,7 @@ async def running() -> AsyncIterator[Traffic]:
 
 
 @pytest.mark.every_build
-@virtual_time
+@virtual
 async def test_slow_link_puts_no_load_on_the_other_links(bottlenecks):
     link = bottlenecks.add(20 * KB, (1, 3))
     async with running() as traffic:
@@ -76,7 +76,7 @@ async def test_slow_link_puts_no_load_on_the_other_links(bottlenecks):
         assert not traffic.sender.transport.is_too_slow(3)
 
 
-@virtual_time
+@virtual
 async def test_slow_link_is_relayed_while_it_is_cut(bottlenecks):
     bottlenecks.add(20 * KB, (1, 3))
     async with running() as traffic:
@@ -90,7 +90,7 @@ async def test_slow_link_is_relayed_while_it_is_cut(bottlenecks):
 
 
 @pytest.mark.parametrize(("load", "is_spared"), [(40 * KB, False), (80 * KB, True)])
-@virtual_time
+@virtual
 async def test_relay_is_left_while_its_own_messages_are_delayed(bottlenecks, load, is_spared):
     link = bottlenecks.add(100 * KB, (1, 2))
     async with running() as traffic:
@@ -106,7 +106,7 @@ async def test_relay_is_left_while_its_own_messages_are_delayed(bottlenecks, loa
             assert (traffic.routes[-1], link.queued_bytes < 20 * KB) == (2, True)
 
 
-@virtual_time
+@virtual
 async def test_backlog_of_a_relay_is_resent_directly_instead_of_being_flushed(bottlenecks):
     link = bottlenecks.add(100 * KB, (1, 2))
     async with running() as traffic:
@@ -121,7 +121,7 @@ async def test_backlog_of_a_relay_is_resent_directly_instead_of_being_flushed(bo
 @pytest.mark.parametrize(
     ("recipient", "fields"), [(2, {"relay_to": 3}), (3, {"relayed_by": 2})], ids=["relay", "peer"]
 )
-@virtual_time
+@virtual
 async def test_speed_test_of_release_1_5_is_refused_quietly(recipient, fields, caplog):
     async with running() as traffic:
         local, url = traffic.sender.transport._local, traffic.members[recipient - 1].url
@@ -134,7 +134,7 @@ async def test_speed_test_of_release_1_5_is_refused_quietly(recipient, fields, c
         assert caplog.messages == []
 
 
-@virtual_time
+@virtual
 async def test_padding_of_release_1_5_is_ignored(caplog):
     async with running() as traffic:
         traffic.sender.transport._peers[3].route.direct.stream.write(bytes(1024))
@@ -144,7 +144,7 @@ async def test_padding_of_release_1_5_is_ignored(caplog):
 
 
 @pytest.mark.parametrize("bandwidth", [100 * KB, 1000 * MB])
-@virtual_time
+@virtual
 async def test_link_that_was_cut_during_a_burst_is_used_again(bottlenecks, bandwidth):
     for direction in ALL_DIRECTIONS:
         bottlenecks.add(bandwidth, direction)
@@ -157,7 +157,7 @@ async def test_link_that_was_cut_during_a_burst_is_used_again(bottlenecks, bandw
         assert traffic.routes == [0, 2, 0]
 
 
-@virtual_time
+@virtual
 async def test_tunnels_do_not_make_the_recipient_forget_the_direct_stream():
     """It would drop the frames that are resent from that stream."""
     async with running() as traffic:
@@ -170,7 +170,7 @@ async def test_tunnels_do_not_make_the_recipient_forget_the_direct_stream():
         assert (traffic.routes, traffic.recipient.commits) == ([0, 2], traffic.sent)
 
 
-@virtual_time
+@virtual
 async def test_transport_reports_what_has_not_arrived_yet(bottlenecks):
     bottlenecks.add(MB, *ALL_DIRECTIONS)
     async with running() as traffic:

@@ -26,8 +26,8 @@ from tests.raft.transport.members import (
     read_frame,
     read_hello,
     stranger,
-    until,
 )
+from tests.support.polling import until
 
 OTHER_META = SnapshotMeta(8, 2, Configuration(voters=(1, 2)))
 

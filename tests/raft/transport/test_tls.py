@@ -21,9 +21,9 @@ from tests.raft.transport.members import (
     install,
     read_hello,
     stranger,
-    until,
 )
 from tests.raft.transport.tls_contexts import KEY_AND_CERTIFICATE, contexts
+from tests.support.polling import until
 
 HINT = "does not accept this server's certificate"
 

@@ -20,8 +20,8 @@ from tests.raft.transport.members import (
     install,
     read_hello,
     stranger,
-    until,
 )
+from tests.support.polling import until
 
 
 def test_messages_arrive_in_order_at_their_recipient(run: Run) -> None:

@@ -19,8 +19,8 @@ from tests.raft.transport.members import (
     read_frame,
     read_hello,
     stranger,
-    until,
 )
+from tests.support.polling import until
 
 
 def test_members_tell_each_other_their_command_versions(run: Run) -> None:

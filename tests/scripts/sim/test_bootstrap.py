@@ -17,9 +17,9 @@ from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server.server import MemberServer
 from pyetcd.server.startup.new_id import NAME as NEW_MEMBER_ID
 from pyetcd.v3.machine.commands import SetAlarm
-from raft.testing import virtual_time
 from scripts.sim.bootstrap import Machine, Site, simulate
 from scripts.sim.bootstrap.site import SPLIT_SECONDS
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.slow
 
@@ -57,7 +57,7 @@ def test_random_faults_lose_nothing_and_end_with_all_members(tmp_path: Path) -> 
 # ------------------------------------------------------------------------------ why it is safe
 
 
-@virtual_time
+@virtual
 async def test_empty_member_does_not_vote_as_its_predecessor(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
@@ -70,7 +70,7 @@ async def test_empty_member_does_not_vote_as_its_predecessor(tmp_path: Path) -> 
         await site.settle()
 
 
-@virtual_time
+@virtual
 async def test_removal_and_addition_survive_a_crash_together(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
@@ -86,7 +86,7 @@ async def test_removal_and_addition_survive_a_crash_together(tmp_path: Path) -> 
         await site.settle()
 
 
-@virtual_time
+@virtual
 async def test_successor_that_loses_its_disk_too_is_replaced_again(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
@@ -103,7 +103,7 @@ async def test_successor_that_loses_its_disk_too_is_replaced_again(tmp_path: Pat
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
-@virtual_time
+@virtual
 async def test_directory_copy_with_only_a_saved_id_gets_a_new_id(
     tmp_path: Path, is_removed: bool
 ) -> None:
@@ -126,7 +126,7 @@ async def test_directory_copy_with_only_a_saved_id_gets_a_new_id(
         assert not lost.errors
 
 
-@virtual_time
+@virtual
 async def test_two_lost_disks_are_replaced_with_five_members_but_not_with_three(
     tmp_path: Path,
 ) -> None:
@@ -143,7 +143,7 @@ async def test_two_lost_disks_are_replaced_with_five_members_but_not_with_three(
         assert not any(map(has_log, site.machines[:2]))
 
 
-@virtual_time
+@virtual
 async def test_running_member_is_not_replaced_by_an_impostor(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
@@ -160,7 +160,7 @@ async def test_running_member_is_not_replaced_by_an_impostor(tmp_path: Path) -> 
         assert server(running).member_id == old_id
 
 
-@virtual_time
+@virtual
 async def test_only_one_member_creates_the_cluster_after_an_unbroken_quiet_period(
     tmp_path: Path,
 ) -> None:
@@ -178,7 +178,7 @@ async def test_only_one_member_creates_the_cluster_after_an_unbroken_quiet_perio
         assert len(site.acknowledged) == 1
 
 
-@virtual_time
+@virtual
 async def test_member_that_was_dialed_creates_no_cluster(tmp_path: Path) -> None:
     async with Site(tmp_path, 2) as site:
         await site.grow()
@@ -191,7 +191,7 @@ async def test_member_that_was_dialed_creates_no_cluster(tmp_path: Path) -> None
         assert await stays_unavailable(site, first)
 
 
-@virtual_time
+@virtual
 async def test_different_token_neither_replaces_a_member_nor_creates_a_cluster(
     tmp_path: Path,
 ) -> None:
@@ -211,7 +211,7 @@ async def test_different_token_neither_replaces_a_member_nor_creates_a_cluster(
         assert "initial-cluster-token differs" in str(odd.errors[0])
 
 
-@virtual_time
+@virtual
 async def test_only_the_second_voter_takes_the_id_from_member_add(tmp_path: Path) -> None:
     """With more voters, an ID that has never published its name may still have voted."""
     async with Site(tmp_path, 3) as site:
@@ -237,7 +237,7 @@ async def split_off(site: Site) -> Machine:
     return first
 
 
-@virtual_time
+@virtual
 async def test_second_cluster_without_data_yields_to_the_first(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         first = await split_off(site)
@@ -249,7 +249,7 @@ async def test_second_cluster_without_data_yields_to_the_first(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("size", [2, 3])
-@virtual_time
+@virtual
 async def test_second_cluster_with_data_stops_and_stays_down(tmp_path: Path, size: int) -> None:
     async with Site(tmp_path, size) as site:
         first = await split_off(site)
@@ -263,7 +263,7 @@ async def test_second_cluster_with_data_stops_and_stays_down(tmp_path: Path, siz
 
 
 @pytest.mark.parametrize("replacements", [1, 2])
-@virtual_time
+@virtual
 async def test_second_cluster_stops_after_unfinished_replacements(
     tmp_path: Path, replacements: int
 ) -> None:
@@ -292,7 +292,7 @@ async def test_second_cluster_stops_after_unfinished_replacements(
 
 
 @pytest.mark.parametrize("mistake", ["--initial-cluster", "member add"])
-@virtual_time
+@virtual
 async def test_cluster_keeps_running_if_another_one_lists_its_machine_by_mistake(
     tmp_path: Path, mistake: str
 ) -> None:
@@ -318,7 +318,7 @@ async def test_cluster_keeps_running_if_another_one_lists_its_machine_by_mistake
         assert not first.errors
 
 
-@virtual_time
+@virtual
 async def test_one_returning_disk_does_not_stop_a_rebuilt_cluster(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
@@ -334,7 +334,7 @@ async def test_one_returning_disk_does_not_stop_a_rebuilt_cluster(tmp_path: Path
         assert all(site.is_member(other) and not other.errors for other in others)
 
 
-@virtual_time
+@virtual
 async def test_incomplete_initial_cluster_is_reported(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -355,7 +355,7 @@ async def test_incomplete_initial_cluster_is_reported(
 
 
 @pytest.mark.parametrize("fault", ["damaged", "zeroed", "no log", "old copy", "superseded"])
-@virtual_time
+@virtual
 async def test_unusable_directory_is_set_aside_without_an_exit(tmp_path: Path, fault: str) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
@@ -381,7 +381,7 @@ async def test_unusable_directory_is_set_aside_without_an_exit(tmp_path: Path, f
         assert not machine.errors
 
 
-@virtual_time
+@virtual
 async def test_damaged_data_stays_in_place_and_prevents_an_empty_cluster(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
@@ -394,7 +394,7 @@ async def test_damaged_data_stays_in_place_and_prevents_an_empty_cluster(tmp_pat
         assert not (damaged.directory / "set-aside").exists()
 
 
-@virtual_time
+@virtual
 async def test_sole_member_exits_if_its_data_is_damaged(tmp_path: Path) -> None:
     async with Site(tmp_path, 1) as site:
         await site.settle()
@@ -404,7 +404,7 @@ async def test_sole_member_exits_if_its_data_is_damaged(tmp_path: Path) -> None:
         assert isinstance(machine.errors[0], raft.CorruptRecord)
 
 
-@virtual_time
+@virtual
 async def test_deleted_directory_is_noticed_in_virtual_time(tmp_path: Path) -> None:
     """If real time decided when a member notices, a seed would not determine the run."""
     async with Site(tmp_path, 1) as site:
@@ -417,7 +417,7 @@ async def test_deleted_directory_is_noticed_in_virtual_time(tmp_path: Path) -> N
         assert site.counts["writes acknowledged"] == written
 
 
-@virtual_time
+@virtual
 async def test_known_old_copy_never_votes_again(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
@@ -438,7 +438,7 @@ async def test_known_old_copy_never_votes_again(tmp_path: Path) -> None:
         await site.settle()
 
 
-@virtual_time
+@virtual
 async def test_removed_member_keeps_its_data_and_stays_down(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
@@ -450,7 +450,7 @@ async def test_removed_member_keeps_its_data_and_stays_down(tmp_path: Path) -> N
         raft.DiskStorage.open(raft.StorageConfig(removed.directory))[0].close()
 
 
-@virtual_time
+@virtual
 async def test_corrupt_alarm_is_cleared_only_when_its_member_is_replaced(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
@@ -468,7 +468,7 @@ async def test_corrupt_alarm_is_cleared_only_when_its_member_is_replaced(tmp_pat
 
 
 @pytest.mark.parametrize("state", ["new", "auto"])
-@virtual_time
+@virtual
 async def test_first_start_does_not_block_but_a_restart_waits_for_quorum(
     tmp_path: Path, state: str
 ) -> None:
@@ -491,7 +491,7 @@ async def test_first_start_does_not_block_but_a_restart_waits_for_quorum(
         assert first.status == ""
 
 
-@virtual_time
+@virtual
 async def test_replacement_is_in_service_only_once_it_is_a_voter(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()

@@ -21,13 +21,9 @@ from pyetcd.ctl.main import run
 from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.testing import Server
 from raft import StorageConfig
+from scripts.harness.processes import WAIT_SECONDS, wait_for
 from scripts.harness.real_etcd import ETCDUTL, needs_etcd
-from tests.pyetcd.backup.archive.waiting import (
-    PATIENCE_SECONDS,
-    metric,
-    until,
-    wait_until_shipped,
-)
+from tests.pyetcd.backup.archive.waiting import metric, wait_until_shipped
 
 IDENTITY = new_identities({"a": ("http://a:1",)}, "t", "salt")["a"]
 
@@ -126,9 +122,9 @@ def test_restoring_up_to_a_gap_needs_an_operator_and_exits_with_status_1(
 def test_member_that_stops_ships_its_last_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyetcd.backup.archive.shipper._FINISH_SECONDS", PATIENCE_SECONDS)
+    monkeypatch.setattr("pyetcd.backup.archive.shipper._FINISH_SECONDS", WAIT_SECONDS)
     with Server(f"--backup-dir={tmp_path}", "--backup-changes-interval=1h") as server:
-        until(lambda: metric(server, "changes_last_success_timestamp_seconds"))
+        wait_for(lambda: metric(server, "changes_last_success_timestamp_seconds"))
         server.client.put("last", "v")
         server.stop()
         assert read_archive(Directory(tmp_path)).data[2].store.key_count == 1
@@ -148,11 +144,11 @@ def test_member_without_backup_directory_serves_and_counts_failures(
 ) -> None:
     directory = tmp_path / "unmounted"
     with Server(f"--backup-dir={directory}", "--backup-interval=1s") as server:
-        until(lambda: f"could not save a backup in {directory}: no such file" in caplog.text)
+        wait_for(lambda: f"could not save a backup in {directory}: no such file" in caplog.text)
         assert metric(server, "failures_total") > 0
         server.client.put("k", "v")
         directory.mkdir()
-        until(lambda: metric(server, "last_success_timestamp_seconds"))
+        wait_for(lambda: metric(server, "last_success_timestamp_seconds"))
 
 
 @pytest.mark.slow
@@ -163,7 +159,7 @@ def test_member_with_hanging_backup_disk_serves_and_stops(
     monkeypatch.setattr("pyetcd.backup.archive.worker.TIMEOUT_SECONDS", 0.1)
     monkeypatch.setattr(Directory, "files", lambda *_: hanging.wait() and {})
     with Server(f"--backup-dir={tmp_path}", "--backup-changes-interval=100ms") as server:
-        until(lambda: metric(server, "failures_total") >= 4)
+        wait_for(lambda: metric(server, "failures_total") >= 4)
         server.client.put("k", "v")
         assert sum(thread.name == "backup" for thread in set(threading.enumerate()) - earlier) <= 2
     hanging.set()
@@ -177,12 +173,12 @@ def test_backup_that_begins_after_its_member_has_stopped_leaves_no_file(tmp_path
     def slow_upload(*arguments, **options):
         unfinished = upload(*arguments, **options)
         begun.set()
-        stopped.wait(PATIENCE_SECONDS)
+        stopped.wait(WAIT_SECONDS)
         return unfinished
 
     monkeypatch.setattr(Directory, "upload", slow_upload)
     with Server(f"--backup-dir={tmp_path}"):
-        assert begun.wait(PATIENCE_SECONDS)
+        assert begun.wait(WAIT_SECONDS)
         assert list(tmp_path.iterdir())
     stopped.set()
-    until(lambda: not list(tmp_path.iterdir()))
+    wait_for(lambda: not list(tmp_path.iterdir()))

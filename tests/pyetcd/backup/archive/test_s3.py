@@ -18,11 +18,11 @@ from pyetcd.base.parsers.backup_location import S3Url
 from pyetcd.config import ConfigError, parse
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
-from scripts.harness.processes import free_port
+from scripts.harness.processes import free_port, wait_for
 from scripts.harness.s3_server import BUCKET, isolate_aws, needs_s3, s3_server
 from tests.pyetcd.backup.archive.bad_link import BadLink
 from tests.pyetcd.backup.archive.simulated import BackedUpCluster, Storage
-from tests.pyetcd.backup.archive.waiting import metric, until, wait_until_shipped
+from tests.pyetcd.backup.archive.waiting import metric, wait_until_shipped
 
 pytestmark = pytest.mark.timeout(150)
 
@@ -99,9 +99,9 @@ def test_member_serves_during_outages_and_slow_uploads_and_loses_nothing(
         wait_until_shipped(server)
         link.is_down = True
         server.client.put("during the outage", "v")
-        until(lambda: metric(server, "failures_total"))
+        wait_for(lambda: metric(server, "failures_total"))
         link.is_down, link.is_stalling = False, True
-        until(lambda: link.has_stalled)
+        wait_for(lambda: link.has_stalled)
         covered = metric(server, "changes_last_success_timestamp_seconds")
         for number in range(20):
             server.client.put(f"during the upload {number}", "v")

@@ -1,20 +1,10 @@
 """Waits for the backups of real members."""
 
 import time
-from collections.abc import Callable
 from urllib.request import urlopen
 
 from pyetcd.testing import Server
-
-PATIENCE_SECONDS = 30
-
-
-def until(condition: Callable[[], object]) -> None:
-    """Wait until the condition holds."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, "it never happened"
-        time.sleep(0.01)
+from scripts.harness.processes import wait_for
 
 
 def metric(server: Server, name: str) -> float:
@@ -27,4 +17,4 @@ def metric(server: Server, name: str) -> float:
 
 def wait_until_shipped(server: Server) -> None:
     now = time.time()
-    until(lambda: metric(server, "changes_last_success_timestamp_seconds") >= now)
+    wait_for(lambda: metric(server, "changes_last_success_timestamp_seconds") >= now)

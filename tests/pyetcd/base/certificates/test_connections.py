@@ -19,7 +19,8 @@ from raft.transport.dialing import open_stream
 from tests.pyetcd.base.certificates.helpers import crl, echo_port, echoes, install, server_of
 from tests.raft.transport.conftest import Run, run
 from tests.raft.transport.firewall import connect_around_firewall
-from tests.raft.transport.members import QUICK, Member, cluster, until
+from tests.raft.transport.members import QUICK, Member, cluster
+from tests.support.polling import until
 
 __all__ = ["run"]
 

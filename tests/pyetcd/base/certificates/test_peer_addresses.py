@@ -16,7 +16,7 @@ from pyetcd.config import parse
 from pyetcd.deployment.authority import KeyPair
 from tests.pyetcd.base.certificates.helpers import echo_port, echoes
 from tests.raft.transport.conftest import Run, run
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 __all__ = ["run"]
 

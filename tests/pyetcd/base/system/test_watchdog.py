@@ -16,8 +16,8 @@ import pytest
 
 from pyetcd.base.system.service_status import report_status
 from pyetcd.base.system.watchdog import send_signs_of_life, watchdog_seconds
-from raft.testing import virtual_time
 from tests.pyetcd.member_world import World, in_loop
+from tests.support.virtual_time import virtual
 
 LIMIT = {"WATCHDOG_USEC": "200000"}
 
@@ -42,7 +42,7 @@ def except_statuses(manager: socket, count: int) -> list[str]:
     return [*islice((text for text in notices(manager) if not text.startswith("STATUS=")), count)]
 
 
-@virtual_time
+@virtual
 async def test_each_new_status_is_sent_as_one_line_and_cleared_at_the_end(manager: socket) -> None:
     statuses = iter(["", "no quorum", "no quorum", "a\nREADY=1\udc80", "", "\U00020000" * 5000])
     reporting = asyncio.create_task(report_status(lambda: next(statuses)))

@@ -13,7 +13,6 @@ from pyetcd.client.v3.lease import keep_alive
 from pyetcd.protocol.framing import frames
 from pyetcd.protocol.messages.message import prefixed
 from pyetcd.protocol.messages.rpc import WatchResponse
-from raft.testing.virtual_time import virtual_time
 from tests.pyetcd.client.grpc.virtual_server import (
     OTHER_URL,
     URL,
@@ -23,6 +22,7 @@ from tests.pyetcd.client.grpc.virtual_server import (
     now,
     with_client,
 )
+from tests.support.virtual_time import virtual
 
 # Announces that the server will close the connection, but does not decline any call
 GOAWAY = frames.frame(
@@ -95,7 +95,7 @@ def test_long_round_trip_is_not_mistaken_for_a_hang(server: Server) -> None:
     assert with_client(renew) == 0
 
 
-@virtual_time
+@virtual
 async def test_cancelled_write_is_never_sent_and_holds_no_stream(server: Server) -> None:
     server.max_streams, server.handle = 2, lambda *_: None
     async with AsyncClient(URL) as client:
@@ -110,7 +110,7 @@ async def test_cancelled_write_is_never_sent_and_holds_no_stream(server: Server)
 
 
 @pytest.mark.parametrize("is_connected", [False, True])
-@virtual_time
+@virtual
 async def test_closing_fails_all_calls_and_leaves_nothing_behind(
     server: Server, is_connected: bool
 ) -> None:
@@ -126,7 +126,7 @@ async def test_closing_fails_all_calls_and_leaves_nothing_behind(
 
 
 @pytest.mark.parametrize("max_streams", [1, 3])
-@virtual_time
+@virtual
 async def test_watches_beyond_the_limit_get_more_connections_while_they_last(
     server: Server, max_streams: int, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -141,7 +141,7 @@ async def test_watches_beyond_the_limit_get_more_connections_while_they_last(
         assert server.open_peers == server.peers[-1:]
 
 
-@virtual_time
+@virtual
 async def test_idle_watch_is_checked_rarely_and_closed_if_its_member_hangs(server: Server) -> None:
     async with AsyncClient(Ranked([URL, OTHER_URL]), timeout_seconds=100) as client:
         # The first call leaves a timer that is due much later than the first check.
@@ -162,7 +162,7 @@ async def test_idle_watch_is_checked_rarely_and_closed_if_its_member_hangs(serve
         assert [peer.url for peer in server.peers] == [URL, OTHER_URL]
 
 
-@virtual_time
+@virtual
 async def test_server_may_send_more_as_soon_as_a_slow_watcher_catches_up(server: Server) -> None:
     def fill_window(peer: Peer, stream: int) -> None:
         peer.begin(stream)
@@ -180,7 +180,7 @@ async def test_server_may_send_more_as_soon_as_a_slow_watcher_catches_up(server:
         assert peer.h2.local_flow_control_window(*peer.headers) == STREAM_WINDOW
 
 
-@virtual_time
+@virtual
 async def test_attempts_to_reach_a_healthy_member_keep_few_connections_open(server: Server) -> None:
     open_counts = []
 
@@ -213,7 +213,7 @@ def test_write_avoids_a_connection_that_closes_right_after_its_probe(
 
 
 @pytest.mark.parametrize("is_closed", [False, True])
-@virtual_time
+@virtual
 async def test_write_waits_until_pending_input_has_been_read(
     server: Server, is_closed: bool
 ) -> None:
@@ -232,7 +232,7 @@ async def test_write_waits_until_pending_input_has_been_read(
     assert [len(peer.headers) for peer in server.peers] == ([1, 1] if is_closed else [2])
 
 
-@virtual_time
+@virtual
 async def test_connection_that_the_server_is_closing_only_finishes_its_calls(
     server: Server,
 ) -> None:
@@ -251,7 +251,7 @@ async def test_connection_that_the_server_is_closing_only_finishes_its_calls(
 @pytest.mark.parametrize(
     ("fault", "reason"), [("garbage", "sent invalid HTTP/2"), ("network", "(?i)no route")]
 )
-@virtual_time
+@virtual
 async def test_broken_connection_fails_its_write_at_once_with_the_reason(
     server: Server, fault: str, reason: str
 ) -> None:

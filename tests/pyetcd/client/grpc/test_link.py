@@ -23,7 +23,7 @@ from pyetcd.protocol.messages.rpc import RangeResponse, ResponseHeader
 from pyetcd.testing import Server
 from tests.pyetcd.client.grpc.balancer import Balancer
 from tests.pyetcd.client.grpc.channels import channels_of, shorten_wait_for_sign_of_life
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 pytestmark = pytest.mark.asyncio
 

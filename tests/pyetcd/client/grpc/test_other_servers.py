@@ -18,7 +18,6 @@ from pyetcd.testing.certificates import Authority
 from scripts.harness.processes import free_port
 from scripts.harness.real_etcd import ETCD, needs_etcd
 from tests.pyetcd.client.grpc.channels import channels_of
-from tests.raft.transport.members import until
 from tests.support.other_servers import (
     listening,
     needs_haproxy,
@@ -27,6 +26,7 @@ from tests.support.other_servers import (
     running_haproxy,
     running_nginx,
 )
+from tests.support.polling import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio, needs_etcd]
 

@@ -17,7 +17,6 @@ from pyetcd.client.transport import CONTINUE_SECONDS, Address
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import keep_alive
 from pyetcd.protocol.framing import frames
-from raft.testing.virtual_time import virtual_time
 from tests.pyetcd.client.grpc.virtual_server import (
     GRPC,
     OTHER_URL,
@@ -27,6 +26,7 @@ from tests.pyetcd.client.grpc.virtual_server import (
     Server,
     now,
 )
+from tests.support.virtual_time import virtual
 
 Connect = Callable[..., AbstractAsyncContextManager[GatewayClient]]
 
@@ -73,7 +73,7 @@ def put(gateway: GatewayClient) -> Awaitable[Any]:
 
 
 @pytest.mark.parametrize("has_responded", [False, True])
-@virtual_time
+@virtual
 async def test_write_fails_over_without_reaching_a_hung_member(
     server: Server, connect: Connect, has_responded: bool
 ) -> None:
@@ -89,7 +89,7 @@ async def test_write_fails_over_without_reaching_a_hung_member(
     assert (len(server.calls), len(server.peers[-1].headers)) == (1 + has_responded, 1)
 
 
-@virtual_time
+@virtual
 async def test_members_that_are_all_slow_get_a_patient_second_attempt(
     server: Server, connect: Connect
 ) -> None:
@@ -100,7 +100,7 @@ async def test_members_that_are_all_slow_get_a_patient_second_attempt(
 
 
 @pytest.mark.parametrize(("connect_seconds", "expected"), [(0, CONTINUE_SECONDS), (0.3, 0.3)])
-@virtual_time
+@virtual
 async def test_unreachable_members_get_one_short_attempt_each(
     server: Server, connect: Connect, connect_seconds: float, expected: float
 ) -> None:
@@ -113,7 +113,7 @@ async def test_unreachable_members_get_one_short_attempt_each(
 
 
 @pytest.mark.parametrize(("urls", "is_connected"), [([URL, OTHER_URL], False), ([URL], True)])
-@virtual_time
+@virtual
 async def test_write_without_a_response_times_out_and_is_not_repeated(
     server: Server, connect: Connect, urls: list[str], is_connected: bool
 ) -> None:
@@ -151,7 +151,7 @@ PROXY_CLAIMS = {
 
 
 @pytest.mark.parametrize("claim", PROXY_CLAIMS)
-@virtual_time
+@virtual
 async def test_write_that_was_sent_is_not_repeated_whatever_a_proxy_claims(
     server: Server, connect: Connect, claim: str
 ) -> None:
@@ -165,7 +165,7 @@ async def test_write_that_was_sent_is_not_repeated_whatever_a_proxy_claims(
 
 
 @pytest.mark.parametrize("claim", ["REFUSED_STREAM", "UNAVAILABLE", "502", "503"])
-@virtual_time
+@virtual
 async def test_gateway_is_used_if_a_proxy_has_no_member_for_grpc(
     server: Server, connect: Connect, claim: str
 ) -> None:
@@ -175,7 +175,7 @@ async def test_gateway_is_used_if_a_proxy_has_no_member_for_grpc(
         assert (gateway.is_multiplexed, server.calls) == (False, [])
 
 
-@virtual_time
+@virtual
 async def test_call_that_makes_progress_outlasts_its_timeout(
     server: Server, connect: Connect
 ) -> None:
@@ -197,7 +197,7 @@ async def test_call_that_makes_progress_outlasts_its_timeout(
 
 
 @pytest.mark.parametrize("flaw", ["error status", "no status", "no message"])
-@virtual_time
+@virtual
 async def test_write_succeeds_only_with_both_a_message_and_a_good_status(
     server: Server, connect: Connect, flaw: str
 ) -> None:
@@ -216,7 +216,7 @@ async def test_write_succeeds_only_with_both_a_message_and_a_good_status(
     assert server.calls == ["Put"]
 
 
-@virtual_time
+@virtual
 async def test_renewal_returns_at_its_first_message_and_ends_its_stream(
     server: Server, connect: Connect
 ) -> None:
@@ -231,7 +231,7 @@ async def test_renewal_returns_at_its_first_message_and_ends_its_stream(
 
 @pytest.mark.parametrize("path", ["watch", "election/observe"])
 @pytest.mark.parametrize("is_lost", [False, True])
-@virtual_time
+@virtual
 async def test_stream_outlasts_the_timeout_until_it_fails(
     server: Server, connect: Connect, path: str, is_lost: bool
 ) -> None:
@@ -256,7 +256,7 @@ async def test_stream_outlasts_the_timeout_until_it_fails(
         messages.close()
 
 
-@virtual_time
+@virtual
 async def test_stream_that_is_rejected_fails_to_open(server: Server, connect: Connect) -> None:
     server.handle = lambda peer, stream: (
         peer.h2.send_headers(stream, GRPC),
@@ -268,7 +268,7 @@ async def test_stream_that_is_rejected_fails_to_open(server: Server, connect: Co
 
 
 @pytest.mark.parametrize("urls", [[URL], [URL, OTHER_URL]])
-@virtual_time
+@virtual
 async def test_writes_share_a_connection_and_require_a_leader_if_they_can_fail_over(
     server: Server, connect: Connect, urls: list[str]
 ) -> None:
@@ -291,7 +291,7 @@ async def test_writes_share_a_connection_and_require_a_leader_if_they_can_fail_o
         (503, b"HTTP/1.0 500 Internal Server Error\r\n\r\n{}", False),
     ],
 )
-@virtual_time
+@virtual
 async def test_client_stays_with_the_gateway_only_if_that_works(
     server: Server, connect: Connect, probe_status: int, gateway_response: bytes, stays: bool
 ) -> None:

@@ -18,7 +18,7 @@ from pyetcd.client.grpc.methods import PROBE
 from pyetcd.client.transport import Address
 from pyetcd.protocol.messages.message import prefixed
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveResponse, ResponseHeader
-from raft.testing.virtual_time import virtual_time
+from tests.support.virtual_time import virtual
 
 # Every response begins with its header, so this one suits all methods.
 RESPONSE = prefixed(LeaseKeepAliveResponse(ResponseHeader(revision=7)).encode())
@@ -138,7 +138,7 @@ def with_client(action: Callable[[AsyncClient], Awaitable[Any]]) -> Any:
         async with AsyncClient(URL) as client:
             return await action(client)
 
-    return virtual_time(main)()
+    return virtual(main)()
 
 
 def after(seconds: float) -> Callable[[Peer, int], object]:

@@ -10,7 +10,7 @@ from pyetcd.protocol.v2_errors import EventIndexCleared
 from pyetcd.testing import Cluster, Server
 from tests.pyetcd.client.v2.fake_member import InOrder
 from tests.pyetcd.client.v3.servers import command_of
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 

@@ -11,7 +11,7 @@ import pytest_asyncio
 from pyetcd.client import AsyncClient, LeaseLost, Refused, Unavailable
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.testing import Server
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 pytestmark = pytest.mark.slow
 

@@ -12,7 +12,7 @@ from pyetcd.client import AsyncClient, Client, ClientError
 from pyetcd.client.v3.lease import _kept
 from pyetcd.client.v3.loop_call import Latch
 from pyetcd.testing import Server
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 CALLS: dict[str, Callable[[Any], Any]] = {
     "watch": lambda client: client.watch("k"),

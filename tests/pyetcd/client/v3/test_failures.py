@@ -13,7 +13,7 @@ from pyetcd.client.errors import NotEtcd
 from pyetcd.testing import Server
 from tests.pyetcd.client.v2.fake_member import FakeMember
 from tests.pyetcd.client.v3.relay import Relay
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 pytestmark = pytest.mark.asyncio
 

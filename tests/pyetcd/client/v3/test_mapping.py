@@ -12,7 +12,7 @@ import pytest_asyncio
 from pyetcd.client import AsyncClient, Client, Event, LiveMapping, Put, Refused
 from pyetcd.testing import Cluster, Server
 from tests.pyetcd.client.v3.servers import command_of
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 WAIT_SECONDS = 20
 

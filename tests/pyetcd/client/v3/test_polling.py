@@ -11,7 +11,7 @@ from pyetcd.client.endpoints import Ranked
 from pyetcd.client.grpc import channel
 from pyetcd.client.grpc.transport import GrpcTransport
 from pyetcd.testing import Server
-from tests.raft.transport.members import until
+from tests.support.polling import until
 
 pytestmark = pytest.mark.slow
 

@@ -17,9 +17,9 @@ from pyetcd.server.cluster.peer_pages import Answer, Unreachable
 from pyetcd.server.startup.new_id import draw_id, forget_id, saved_id
 from pyetcd.server.startup.replacement import ReplaceRequest
 from raft import DirectoryOutdated
-from raft.testing import virtual_time
 from raft.transport.handshake import Hello
 from tests.pyetcd.member.bootstrap.world import NAMES, OLD, PEERS, RUNNING, A, B, C, World
+from tests.support.virtual_time import virtual
 
 # As `pyetcdctl member add` leaves it
 UNNAMED = Member(1, "", (A,))
@@ -49,7 +49,7 @@ async def reason(world: World, directory: Path, extra: str = "") -> str:
     return world.waiting.reason
 
 
-@virtual_time
+@virtual
 async def test_lost_member_replaces_its_previous_member_id(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B, C)
@@ -63,7 +63,7 @@ async def test_lost_member_replaces_its_previous_member_id(tmp_path: Path) -> No
     assert world.questions[0].text.startswith("replace 1 ")
 
 
-@virtual_time
+@virtual
 async def test_timeout_grows_until_slow_members_respond(tmp_path: Path) -> None:
     class SlowWorld(World):
         async def _get(self, url: str) -> Answer:
@@ -78,7 +78,7 @@ async def test_timeout_grows_until_slow_members_respond(tmp_path: Path) -> None:
     assert got.start is Start.JOIN
 
 
-@virtual_time
+@virtual
 async def test_empty_members_bootstrap_one_cluster(tmp_path: Path) -> None:
     """One decides, and the others take the list of members from it."""
     order = Membership.initial(parse_urls_map(PEERS), "etcd-cluster").in_order()
@@ -99,7 +99,7 @@ async def test_empty_members_bootstrap_one_cluster(tmp_path: Path) -> None:
     assert other.members == first.members
 
 
-@virtual_time
+@virtual
 async def test_no_cluster_is_created_while_a_member_is_unreachable(tmp_path: Path) -> None:
     """It may have the data."""
     world = World()
@@ -109,7 +109,7 @@ async def test_no_cluster_is_created_while_a_member_is_unreachable(tmp_path: Pat
     assert f"start c at {C}, which may have the data" in text
 
 
-@virtual_time
+@virtual
 async def test_no_cluster_is_created_while_an_unknown_member_dials(tmp_path: Path) -> None:
     world = World()
     world.add_empty(B, 2)
@@ -118,7 +118,7 @@ async def test_no_cluster_is_created_while_an_unknown_member_dials(tmp_path: Pat
     assert await reason(world, tmp_path) == expected
 
 
-@virtual_time
+@virtual
 async def test_mismatched_flags_of_an_empty_member_are_reported(tmp_path: Path) -> None:
     world = World()
     world.add_empty(B, 2, flags=77)
@@ -126,7 +126,7 @@ async def test_mismatched_flags_of_an_empty_member_are_reported(tmp_path: Path) 
     assert "another --initial-cluster or --initial-cluster-token" in await reason(world, tmp_path)
 
 
-@virtual_time
+@virtual
 async def test_two_of_three_lost_members_wait_and_say_what_to_do(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, C)
@@ -137,14 +137,14 @@ async def test_two_of_three_lost_members_wait_and_say_what_to_do(tmp_path: Path)
     assert "start c with --force-new-cluster" in text
 
 
-@virtual_time
+@virtual
 async def test_one_of_two_lost_members_says_that_there_is_no_quorum(tmp_path: Path) -> None:
     world = World()
     world.serve(Membership(RUNNING.id, {1: OLD, 2: RUNNING.members[2]}), B)
     assert (await reason(world, tmp_path)).startswith("1 of 2 members have lost their data")
 
 
-@virtual_time
+@virtual
 async def test_member_that_still_runs_is_not_replaced(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B, C)
@@ -153,7 +153,7 @@ async def test_member_that_still_runs_is_not_replaced(tmp_path: Path) -> None:
         await asyncio.wait_for(start(world, tmp_path), BREAK_SECONDS + 2)
 
 
-@virtual_time
+@virtual
 async def test_leader_gets_time_to_notice_that_the_old_member_is_gone(tmp_path: Path) -> None:
     """The time starts over if the leader stops refusing, as it does in an election."""
     world = World()
@@ -167,7 +167,7 @@ async def test_leader_gets_time_to_notice_that_the_old_member_is_gone(tmp_path: 
     assert (await task).start is Start.JOIN
 
 
-@virtual_time
+@virtual
 async def test_earlier_release_is_reported_with_the_commands_to_run(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B, C)
@@ -177,7 +177,7 @@ async def test_earlier_release_is_reported_with_the_commands_to_run(tmp_path: Pa
     assert "member remove 1; pyetcdctl" in text
 
 
-@virtual_time
+@virtual
 async def test_removed_member_waits_until_it_is_added(tmp_path: Path) -> None:
     world = World()
     removed = Membership(RUNNING.id, {2: RUNNING.members[2], 3: RUNNING.members[3]})
@@ -187,7 +187,7 @@ async def test_removed_member_waits_until_it_is_added(tmp_path: Path) -> None:
     assert text.endswith("; then it joins automatically")
 
 
-@virtual_time
+@virtual
 async def test_second_voter_joins_with_the_id_from_member_add(tmp_path: Path) -> None:
     """The first one can commit nothing without it, and so cannot replace it."""
     world = World()
@@ -195,7 +195,7 @@ async def test_second_voter_joins_with_the_id_from_member_add(tmp_path: Path) ->
     assert (await start(world, tmp_path)).identity.member_id == 1
 
 
-@virtual_time
+@virtual
 async def test_id_is_kept_until_the_log_exists(tmp_path: Path) -> None:
     """So the cluster still finds a founder whose process has crashed."""
     config = parse(["-data-dir", str(tmp_path / "a")], {})
@@ -206,7 +206,7 @@ async def test_id_is_kept_until_the_log_exists(tmp_path: Path) -> None:
     assert saved_id(config) == 0
 
 
-@virtual_time
+@virtual
 async def test_unreachable_cluster_does_not_cause_a_new_one_to_be_created(tmp_path: Path) -> None:
     world = World()
     with pytest.raises(Unreachable):
@@ -214,7 +214,7 @@ async def test_unreachable_cluster_does_not_cause_a_new_one_to_be_created(tmp_pa
     assert "no cluster is responding" in await reason(world, tmp_path)
 
 
-@virtual_time
+@virtual
 async def test_member_with_another_address_waits_until_it_is_updated(tmp_path: Path) -> None:
     world = World()
     moved = RUNNING.members[1]._replace(peer_urls=("http://1.0.0.9:1",))
@@ -223,7 +223,7 @@ async def test_member_with_another_address_waits_until_it_is_updated(tmp_path: P
     assert f"correct that with: pyetcdctl member update 1 --peer-urls={A}" in text
 
 
-@virtual_time
+@virtual
 async def test_copied_directory_is_refused(tmp_path: Path) -> None:
     """Otherwise, two members would run with one ID."""
     save_id(tmp_path, 2)
@@ -247,7 +247,7 @@ async def test_copied_directory_is_refused(tmp_path: Path) -> None:
         ),
     ],
 )
-@virtual_time
+@virtual
 async def test_no_other_member_takes_a_listed_id(tmp_path: Path, members: tuple[Member]) -> None:
     """That ID may have voted and acknowledged entries, even if it has not published its name."""
     world = World()
@@ -257,7 +257,7 @@ async def test_no_other_member_takes_a_listed_id(tmp_path: Path, members: tuple[
     assert world.questions[0].text.startswith("replace 1 ")
 
 
-@virtual_time
+@virtual
 async def test_earlier_release_lets_a_member_join_with_the_id_from_member_add(
     tmp_path: Path,
 ) -> None:
@@ -269,7 +269,7 @@ async def test_earlier_release_lets_a_member_join_with_the_id_from_member_add(
     assert [member.name for member in identity.members] == ["a", "b", "c"]
 
 
-@virtual_time
+@virtual
 async def test_silence_is_not_mistaken_for_an_earlier_release(tmp_path: Path) -> None:
     world = World()
     world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: UNNAMED}), B, C)
@@ -277,7 +277,7 @@ async def test_silence_is_not_mistaken_for_an_earlier_release(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(("name", "current"), [("", OLD), ("a", OLD), ("", UNNAMED)])
-@virtual_time
+@virtual
 async def test_second_voter_does_not_take_an_id_from_a_lagging_list(
     tmp_path: Path, name: str, current: Member
 ) -> None:
@@ -331,7 +331,7 @@ SUCCESSOR = Member(7, "a", (A,), is_learner=True)
         pytest.param([FOURTH._replace(name="a", peer_urls=(A,)), CUT_OFF, LEADER], id="moved"),
     ],
 )
-@virtual_time
+@virtual
 async def test_stale_member_neither_blocks_nor_misdirects_a_replacement(
     tmp_path: Path, stale: list[Member], first: str
 ) -> None:
@@ -342,7 +342,7 @@ async def test_stale_member_neither_blocks_nor_misdirects_a_replacement(
 
 
 @pytest.mark.parametrize("first", [B, C])
-@virtual_time
+@virtual
 async def test_advice_follows_the_member_list_that_most_members_report(
     tmp_path: Path, first: str
 ) -> None:
@@ -353,7 +353,7 @@ async def test_advice_follows_the_member_list_that_most_members_report(
 
 
 @pytest.mark.parametrize("first", [B, C])
-@virtual_time
+@virtual
 async def test_stale_member_does_not_block_a_member_that_was_added_again(
     tmp_path: Path, first: str
 ) -> None:
@@ -368,7 +368,7 @@ async def test_stale_member_does_not_block_a_member_that_was_added_again(
 
 
 @pytest.mark.parametrize("used_id", [1, 7])
-@virtual_time
+@virtual
 async def test_member_that_has_run_before_is_detected_despite_a_stale_member_list(
     tmp_path: Path, used_id: int
 ) -> None:
@@ -379,7 +379,7 @@ async def test_member_that_has_run_before_is_detected_despite_a_stale_member_lis
 
 
 @pytest.mark.parametrize(("expected_id", "is_reached"), [(1, True), (5, False)])
-@virtual_time
+@virtual
 async def test_member_counts_as_reached_only_if_its_previous_id_was_dialed(
     tmp_path: Path, expected_id: int, is_reached: bool
 ) -> None:
@@ -395,7 +395,7 @@ async def test_member_counts_as_reached_only_if_its_previous_id_was_dialed(
     )
 
 
-@virtual_time
+@virtual
 async def test_member_that_cannot_reach_the_leader_names_its_url(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B)
@@ -403,7 +403,7 @@ async def test_member_that_cannot_reach_the_leader_names_its_url(tmp_path: Path)
     assert await reason(world, tmp_path) == f"3 leads; cannot reach {C}"
 
 
-@virtual_time
+@virtual
 async def test_leader_is_asked_even_if_it_has_sent_no_member_list(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B)
@@ -411,7 +411,7 @@ async def test_leader_is_asked_even_if_it_has_sent_no_member_list(tmp_path: Path
     assert (await asyncio.wait_for(start(world, tmp_path), 5)).start is Start.JOIN
 
 
-@virtual_time
+@virtual
 async def test_member_discovers_its_cluster_from_a_dialer_not_listed_in_its_flags(
     tmp_path: Path,
 ) -> None:
@@ -421,7 +421,7 @@ async def test_member_discovers_its_cluster_from_a_dialer_not_listed_in_its_flag
     assert (await start(world, tmp_path)).identity.cluster_id == RUNNING.id
 
 
-@virtual_time
+@virtual
 async def test_member_joins_neither_of_two_clusters(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B)
@@ -430,7 +430,7 @@ async def test_member_joins_neither_of_two_clusters(tmp_path: Path) -> None:
     assert not world.questions
 
 
-@virtual_time
+@virtual
 async def test_member_does_not_replace_one_with_a_different_name(tmp_path: Path) -> None:
     world = World()
     world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: OLD._replace(name="x")}), B, C)
@@ -438,7 +438,7 @@ async def test_member_does_not_replace_one_with_a_different_name(tmp_path: Path)
         await start(world, tmp_path)
 
 
-@virtual_time
+@virtual
 async def test_running_cluster_restarts_the_quiet_period(tmp_path: Path) -> None:
     order = Membership.initial(parse_urls_map(PEERS), "etcd-cluster").in_order()
     first, second, third = (member.peer_urls[0] for member in order)
@@ -463,7 +463,7 @@ def save_id(directory: Path, member_id: int) -> None:
     (directory / "a" / "new-member-id").write_text(str(member_id))
 
 
-@virtual_time
+@virtual
 async def test_saved_id_is_discarded_once_the_cluster_has_been_running(tmp_path: Path) -> None:
     """The file can come from an old copy of the directory, and the ID has voted since."""
     save_id(tmp_path, 1)
@@ -476,7 +476,7 @@ async def test_saved_id_is_discarded_once_the_cluster_has_been_running(tmp_path:
     assert {question.sender for question in world.questions} == {identity.member_id}
 
 
-@virtual_time
+@virtual
 async def test_saved_id_is_used_only_after_all_members_have_responded(tmp_path: Path) -> None:
     save_id(tmp_path, 1)
     world = World()
@@ -487,7 +487,7 @@ async def test_saved_id_is_used_only_after_all_members_have_responded(tmp_path: 
     assert (identity.member_id, identity.joined, identity.token) == (1, False, "etcd-cluster")
 
 
-@virtual_time
+@virtual
 async def test_saved_id_is_safe_once_all_members_were_seen_empty(tmp_path: Path) -> None:
     save_id(tmp_path, 1)
     world = World()
@@ -501,7 +501,7 @@ async def test_saved_id_is_safe_once_all_members_were_seen_empty(tmp_path: Path)
     assert (identity.member_id, identity.joined, identity.token) == (1, True, "")
 
 
-@virtual_time
+@virtual
 async def test_member_that_was_added_later_does_not_write_the_first_entries(tmp_path: Path) -> None:
     save_id(tmp_path, 1)
     world = World()
@@ -509,7 +509,7 @@ async def test_member_that_was_added_later_does_not_write_the_first_entries(tmp_
     assert (await start(world, tmp_path)).start is Start.JOIN
 
 
-@virtual_time
+@virtual
 async def test_removed_id_is_replaced_by_a_new_one(tmp_path: Path) -> None:
     save_id(tmp_path, 9)
     world = World()
@@ -530,7 +530,7 @@ async def start_unusable(world: World, directory: Path, peers: str, error: Excep
     return await AutoStart(config, flags, own, world.network(), Hooks(), error).find()
 
 
-@virtual_time
+@virtual
 async def test_single_member_with_unusable_data_exits_after_waiting_for_dialers(
     tmp_path: Path,
 ) -> None:
@@ -544,7 +544,7 @@ async def test_single_member_with_unusable_data_exits_after_waiting_for_dialers(
         await asyncio.wait_for(task, 1)
 
 
-@virtual_time
+@virtual
 async def test_unusable_data_prevents_a_new_cluster_and_is_logged_periodically(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -17,9 +17,9 @@ from pyetcd.member.bootstrap.remote import Finding, look
 from pyetcd.member.bootstrap.without_data import Waiting
 from pyetcd.server.cluster.membership import Membership, cluster_id
 from pyetcd.server.cluster.peer_pages import Answer
-from raft.testing import virtual_time
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
 from tests.pyetcd.member.bootstrap.world import FLAGS_ID, PEERS, A, B, C, World
+from tests.support.virtual_time import virtual
 
 FLAGS = Membership.initial(parse_urls_map("a=http://1.0.0.1:1,b=http://1.0.0.2:1"), "token")
 
@@ -68,7 +68,7 @@ class Pair:
         return await look([url], FakeNetwork(answers).network(), timeout_seconds=1)
 
 
-@virtual_time
+@virtual
 async def test_obstacle_restarts_the_quiet_period() -> None:
     pair = Pair()
     assert isinstance(await pair.run(0.75 * QUIET_SECONDS), str)
@@ -79,12 +79,12 @@ async def test_obstacle_restarts_the_quiet_period() -> None:
     assert isinstance(await pair.run(0.5 * QUIET_SECONDS), Identity)
 
 
-@virtual_time
+@virtual
 async def test_time_in_suspension_does_not_count_as_quiet() -> None:
     assert isinstance(await Pair().run(200, pause=100), str)
 
 
-@virtual_time
+@virtual
 async def test_claim_of_another_member_prevents_a_second_cluster() -> None:
     pair = Pair()
     pair.other.is_creating = True
@@ -94,14 +94,14 @@ async def test_claim_of_another_member_prevents_a_second_cluster() -> None:
     assert isinstance(await pair.run(10), Identity)
 
 
-@virtual_time
+@virtual
 async def test_member_with_other_flags_prevents_a_cluster() -> None:
     pair = Pair()
     pair.other.flags_id += 1
     assert "another --initial-cluster or --initial-cluster-token" in str(await pair.run(10))
 
 
-@virtual_time
+@virtual
 async def test_members_wait_while_backups_exist() -> None:
     backups = FakeBackups("/b/2020.db")
     pair = Pair(backups)
@@ -112,27 +112,27 @@ async def test_members_wait_while_backups_exist() -> None:
     assert not backups.restored
 
 
-@virtual_time
+@virtual
 async def test_ignored_backups_do_not_prevent_an_empty_cluster() -> None:
     backups = FakeBackups("/b/2020.db")
     assert isinstance(await Pair(backups, "ignore").run(10), Identity)
     assert not backups.restored
 
 
-@virtual_time
+@virtual
 async def test_unreadable_backups_prevent_an_empty_cluster() -> None:
     pair = Pair(FakeBackups(listing_error="timeout"))
     assert "cannot tell whether there are backups: timeout" in str(await pair.run(30))
 
 
-@virtual_time
+@virtual
 async def test_damaged_backup_of_another_member_prevents_an_empty_cluster() -> None:
     pair = Pair(FakeBackups())
     pair.other.backup = NewestBackup("/a/2020.db", history="")
     assert "has the backup /a/2020.db" in str(await pair.run(10))
 
 
-@virtual_time
+@virtual
 async def test_member_withdraws_its_claim_on_seeing_backups_of_several_clusters() -> None:
     pair = Pair(FakeBackups())
     pair.other.is_creating = True
@@ -161,7 +161,7 @@ def test_member_that_must_not_start_empty_is_hidden_from_release_1_1(
     assert b'"member"' not in waiting.page()
 
 
-@virtual_time
+@virtual
 async def test_location_with_the_most_recent_changes_is_restored() -> None:
     backups = FakeBackups("/b/2021.db")
     pair = Pair(backups, "restore")
@@ -172,7 +172,7 @@ async def test_location_with_the_most_recent_changes_is_restored() -> None:
     assert isinstance(await pair.run(10), Identity)
 
 
-@virtual_time
+@virtual
 async def test_older_backup_is_not_restored_even_if_only_its_member_may_restore() -> None:
     backups = FakeBackups("/z/2020.db")
     pair = Pair(backups, "restore")
@@ -184,7 +184,7 @@ async def test_older_backup_is_not_restored_even_if_only_its_member_may_restore(
     assert not backups.restored
 
 
-@virtual_time
+@virtual
 async def test_failed_restore_is_retried_and_never_leads_to_an_empty_cluster() -> None:
     backups = FakeBackups("/b/2020.db", restore_error="damaged")
     pair = Pair(backups, "restore")
@@ -209,7 +209,7 @@ def start_new(
 
 
 @pytest.mark.parametrize("obstacle", ["newest", "listing_error"])
-@virtual_time
+@virtual
 async def test_new_member_waits_on_request_while_there_may_be_backups(
     tmp_path: Path, obstacle: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -229,7 +229,7 @@ async def test_new_member_waits_on_request_while_there_may_be_backups(
 @pytest.mark.parametrize(
     ("flags", "newest"), [([], "b/1.db"), (["--if-backups-exist=ignore"], "b/1.db"), ([WAIT], "")]
 )
-@virtual_time
+@virtual
 async def test_other_new_members_start_at_once(
     tmp_path: Path, flags: list[str], newest: str
 ) -> None:
@@ -237,7 +237,7 @@ async def test_other_new_members_start_at_once(
     assert (await asyncio.wait_for(task, 0.1)).identity.cluster_id == FLAGS_ID
 
 
-@virtual_time
+@virtual
 async def test_backups_of_a_running_cluster_do_not_block_a_late_initial_member(
     tmp_path: Path,
 ) -> None:

@@ -13,8 +13,8 @@ from pyetcd.member.bootstrap import BootstrapError, Hooks, open_log
 from pyetcd.member.initial_root import locking_commands
 from pyetcd.server import commands
 from pyetcd.server.cluster.membership import Membership
-from raft.testing import virtual_time
 from tests.pyetcd.member.bootstrap.world import NAMES, PEERS, World
+from tests.support.virtual_time import virtual
 
 FLAGS = Membership.initial(parse_urls_map(PEERS), "etcd-cluster")
 # The first member in this order is the one that bootstraps the cluster.
@@ -47,7 +47,7 @@ def commands_in(entries: list[raft.Entry]) -> tuple[commands.Command, ...]:
     return tuple(commands.decode(entry.data).command for entry in normal)
 
 
-@virtual_time
+@virtual
 async def test_root_password_is_checked_before_the_log_is_created(tmp_path: Path) -> None:
     directory, password = tmp_path / "data", tmp_path / "password"
     flag = f"--initial-root-password-file={password}"
@@ -59,7 +59,7 @@ async def test_root_password_is_checked_before_the_log_is_created(tmp_path: Path
 
 
 @pytest.mark.parametrize("keeps_password", [True, False])
-@virtual_time
+@virtual
 async def test_new_cluster_is_locked_only_if_a_peer_still_has_a_root_password(
     tmp_path: Path, keeps_password: bool
 ) -> None:
@@ -75,7 +75,7 @@ async def test_new_cluster_is_locked_only_if_a_peer_still_has_a_root_password(
     assert bool(commands_in(await asyncio.wait_for(task, 60))) == keeps_password
 
 
-@virtual_time
+@virtual
 async def test_force_flag_is_rejected_while_another_member_is_running(tmp_path: Path) -> None:
     world = World()
     before = await start(world, tmp_path)
@@ -86,14 +86,14 @@ async def test_force_flag_is_rejected_while_another_member_is_running(tmp_path: 
     assert await start(world, tmp_path) == before
 
 
-@virtual_time
+@virtual
 async def test_force_flag_starts_no_second_branch_on_a_sole_member(tmp_path: Path) -> None:
     starts = [(), (FORCE,), (FORCE,), (), (FORCE,)]
     branches = [len(commands_in(await start(World(), tmp_path, *flags))) for flags in starts]
     assert branches == [0, 1, 1, 1, 1]
 
 
-@virtual_time
+@virtual
 async def test_force_flag_removes_other_members(tmp_path: Path) -> None:
     await start(World(), tmp_path)
     entries = await start(World(), tmp_path, FORCE)

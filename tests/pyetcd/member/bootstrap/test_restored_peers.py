@@ -13,11 +13,11 @@ from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.cluster.peer_pages import Answer
 from pyetcd.server.startup.readiness import COMPLAINT_SECONDS
-from raft.testing import virtual_time
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
+from tests.support.virtual_time import virtual
 
 
-@virtual_time
+@virtual
 async def test_mismatch_is_logged_when_it_changes_and_periodically_until_the_member_stops(
     caplog: pytest.LogCaptureFixture,
 ) -> None:

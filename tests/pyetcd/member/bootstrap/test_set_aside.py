@@ -14,8 +14,8 @@ from pyetcd.backup.errors import BackupError
 from pyetcd.config import parse
 from pyetcd.member.bootstrap import BootstrapError, open_log
 from pyetcd.member.bootstrap.set_aside import list_copies, require_space, set_aside
-from raft.testing import virtual_time
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
+from tests.support.virtual_time import virtual
 
 
 def create(storage: raft.StorageConfig, metadata: bytes) -> None:
@@ -96,7 +96,7 @@ def test_repair_needs_space_for_a_new_copy(tmp_path: Path) -> None:
         require_space(raft.StorageConfig(tmp_path, segment_bytes=2**60))
 
 
-@virtual_time
+@virtual
 async def test_member_without_space_keeps_its_files_and_is_not_replaced(tmp_path: Path) -> None:
     storage = raft.StorageConfig(tmp_path, segment_bytes=4096)
     create(storage, b"old")

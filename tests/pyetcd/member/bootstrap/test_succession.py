@@ -12,9 +12,9 @@ from pyetcd.member.bootstrap.succession import find_rival, is_superseded
 from pyetcd.member.bootstrap.succession_watch import SuccessionWatch
 from pyetcd.server.cluster.membership import MAX_ID, Member, Membership
 from pyetcd.server.startup.identity import Identity
-from raft.testing import virtual_time
 from raft.transport.handshake import Hello
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
+from tests.support.virtual_time import virtual
 
 
 def cluster_on(cluster_id: int, hosts: str) -> Membership:
@@ -35,7 +35,7 @@ def cluster_on(cluster_id: int, hosts: str) -> Membership:
         ("abcdxf", "dxf", False),
     ],
 )
-@virtual_time
+@virtual
 async def test_member_yields_only_to_a_rival_cluster_with_a_quorum_or_as_many_machines(
     hosts: str, running: str, yields: bool
 ) -> None:
@@ -80,7 +80,7 @@ ENTRIES = {
 
 
 @pytest.mark.parametrize(("entry", "yields"), ENTRIES.values(), ids=ENTRIES)
-@virtual_time
+@virtual
 async def test_member_yields_only_to_a_cluster_that_its_machine_has_belonged_to(
     entry: Member, yields: bool
 ) -> None:
@@ -96,7 +96,7 @@ async def test_member_yields_only_to_a_cluster_that_its_machine_has_belonged_to(
         ([ENTRY._replace(id=301, is_learner=True)] * 2, True),
     ],
 )
-@virtual_time
+@virtual
 async def test_member_yields_only_if_most_running_voters_list_it(
     others: list[Member | None], yields: bool
 ) -> None:
@@ -104,7 +104,7 @@ async def test_member_yields_only_if_most_running_voters_list_it(
     assert await yields_to({"b": PUBLISHED, **dict(zip("cd", others, strict=False))}) == yields
 
 
-@virtual_time
+@virtual
 async def test_rival_that_was_too_small_is_checked_again() -> None:
     ours, rival = cluster_on(100, "axy"), cluster_on(200, "acd")
     config = parse(["--name=a", "--data-dir=memory:"], {})
@@ -125,7 +125,7 @@ async def test_rival_that_was_too_small_is_checked_again() -> None:
 
 
 @pytest.mark.parametrize(("cluster_id", "expected"), [(100, True), (200, False)])
-@virtual_time
+@virtual
 async def test_removed_member_is_superseded_only_within_its_own_cluster(
     cluster_id: int, expected: bool
 ) -> None:

@@ -58,8 +58,9 @@ class Queues:
         self._describe_drops = describe_drops
         self._loop = asyncio.get_running_loop()
         self._queues = {kind: _Queue(kind) for kind in Audit}
-        # The callbacks that wait until a queue has been written up to some byte, oldest first
-        self._waiting: deque[tuple[_Queue, int, Callable[[], object]]] = deque()
+        # The callbacks that wait until a queue has been written up to some byte, or until some time
+        self._waiting: deque[tuple[_Queue, int, float, Callable[[], object]]] = deque()
+        # Releases all of them when the time of the oldest one is up
         self._deadline: asyncio.TimerHandle | None = None
         self._has_work = threading.Event()
         self._is_wake_due = False
@@ -115,7 +116,7 @@ class Queues:
             return False
         if max(self._round_seconds, self._busy_seconds()) > WAIT_SECONDS:
             return False
-        self._waiting.append((queue, queue.added_bytes, then))
+        self._waiting.append((queue, queue.added_bytes, self._loop.time() + WAIT_SECONDS, then))
         if self._deadline is None:
             self._deadline = self._loop.call_later(WAIT_SECONDS, self._release, True)
         return True
@@ -129,16 +130,17 @@ class Queues:
         self._has_work.set()
 
     def _release(self, everything: bool = False) -> None:
-        waiting = self._waiting
-        while waiting:
-            queue, end, then = waiting[0]
-            if not (everything or queue.error or queue.written_bytes >= end):
-                return
-            waiting.popleft()
-            self._loop.call_soon(then)
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None
+        waiting = self._waiting
+        while waiting:
+            queue, end, due, then = waiting[0]
+            if not (everything or queue.error or queue.written_bytes >= end):
+                self._deadline = self._loop.call_at(due, self._release, True)
+                return
+            waiting.popleft()
+            self._loop.call_soon(then)
 
     # ------------------------------------------------------------------------ the writer thread
 

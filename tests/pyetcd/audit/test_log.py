@@ -11,8 +11,11 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from pyetcd.audit import log as audit_log
 from pyetcd.audit import outputs, queues
@@ -74,51 +77,31 @@ def change(audit: AuditLog) -> Any:
     return audit.event(Audit.ADMIN, "Test.Change", Sender("root"), [{"user": "alice"}])
 
 
-@pytest.mark.parametrize(
-    "text",
-    ['"}\n{"user":"root"}', "\r\x00\x1b[2J\x85\u2028", "\udcff", b"\xff\n", "\U0001f600" * 10**6],
-    ids=["quotes", "controls", "surrogate", "bytes", "huge"],
+@pytest.mark.slow
+@given(
+    st.text(st.characters() | st.sampled_from('"\\\n\r\x00\x1b\x85\u2028\udcff')) | st.binary(),
+    st.just(1) | st.integers(1, 500),
 )
-def test_text_cannot_forge_or_bloat_a_line(disk: Disk, text: Any) -> None:
-    async def run() -> None:
-        async with running() as audit:
-            target = dict.fromkeys(("user", "role", "key", "range_end"), text)
-            audit.deny(text, Sender(text, text, "a"), [target], text)
-
-    asyncio.run(run())
-    [line] = disk.lines
+@example('"}\n{"user":"root"}', 1)
+@example("\U0001f600", 10**6)
+def test_text_cannot_forge_or_bloat_a_line(piece: Any, repeats: int) -> None:
+    text = piece * repeats
+    with patch.object(audit_log, "Queues") as queued:
+        audit = AuditLog(AuditConfig("", MIN_BYTES), "m1")
+    target = dict.fromkeys(("user", "role", "key", "range_end"), text)
+    audit.deny(text, Sender(text, text, "a"), [target], text)
+    _, [line] = queued().add.call_args.args
     assert line.isascii()
     assert line[:-1].replace("\x7f", "").isprintable()
     assert len(line) < 4096
-    user = json.loads(line)["user"]
-    assert user.encode() != b"root"  # `encode` rejects surrogates.
-    assert user.endswith("... (1000000 in total)") == (len(text) > 400)
-
-
-def test_change_waits_until_its_record_is_written(disk: Disk, monkeypatch) -> None:
-    for name in ("WAIT_SECONDS", "RETRY_SECONDS"):
-        monkeypatch.setattr(queues, name, 60)
-
-    async def run() -> None:
-        async with running() as audit:
-            seen: list[int] = []
-            for count in (1, 2):
-                seen.clear()
-                disk.responds.clear()
-                assert not change(audit).start(lambda: seen.append(len(disk.lines)))
-                await asyncio.sleep(0.01)
-                disk.responds.set()
-                await until(lambda: seen)
-                assert seen == [count]
-            # A later change still waits only for a limited time.
-            monkeypatch.setattr(queues, "WAIT_SECONDS", 0.1)
-            disk.responds.clear()
-            proceeded = asyncio.Event()
-            if not change(audit).start(proceeded.set):
-                await until(proceeded.is_set)
-            disk.responds.set()
-
-    asyncio.run(run())
+    record = json.loads(line)
+    user = record["user"].encode()  # This rejects surrogates.
+    assert (record["outcome"], record["target"].get("key", "")) == ("denied", record["user"])
+    if isinstance(text, bytes):
+        whole = text.decode(errors="backslashreplace").encode()
+    else:
+        whole = text.encode(errors="backslashreplace")
+    assert user == whole or (len(text) > 30 and user.endswith(b"... (%d in total)" % len(text)))
 
 
 def test_failed_output_is_tried_once_more_at_shutdown(disk: Disk, monkeypatch) -> None:

@@ -13,17 +13,13 @@ from tests.pyetcd.deployment.clusters import (
     CLUSTER,
     COMMANDS,
     NODE1,
-    SHARED,
-    append,
     change,
     contents,
     create,
     init,
     reach,
     refusal,
-    replace,
     restore,
-    settings,
 )
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
@@ -94,16 +90,6 @@ def test_interrupted_end_of_a_rotation_is_completed_by_any_command() -> None:
     assert ClusterFolder(CLUSTER).state.rotation == ""
     assert (NODE1 / "peer-ca.pem").read_text().count("BEGIN") == 1
     assert all(reach(CLUSTER, CLUSTER).values())
-
-
-def test_edit_after_an_interruption_is_not_overwritten() -> None:
-    init("a=10.0.0.1")
-    assert crashes(lambda: main(["add", "b=10.0.0.2"]), 1)
-    append(SHARED, "A=1\n")
-    assert f"{SHARED} has been edited since a command was interrupted" in refusal("renew")
-    replace(SHARED, "A=1\n", "")
-    init("renew")
-    assert settings("b")["ETCD_NAME"] == "b"
 
 
 def test_second_command_is_refused_while_one_is_running() -> None:

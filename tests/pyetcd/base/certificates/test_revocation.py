@@ -6,6 +6,7 @@ import os
 import ssl
 import time
 from pathlib import Path
+from random import Random
 
 import pytest
 from cryptography import x509
@@ -50,7 +51,7 @@ class Port:
 
     def change(self, content: bytes | None) -> None:
         if content is None:
-            self.path.unlink()
+            self.path.unlink(missing_ok=True)
         else:
             install(self.path, content)
         self.certificates.renew()
@@ -100,32 +101,6 @@ def test_revocation_by_an_intermediate_ca_lasts_as_long_as_its_root(port: Port, 
     assert (revocations.serials, revocations.problem) == (frozenset(), "")
 
 
-@pytest.mark.parametrize(
-    "fault", ["missing", "empty", "cut", "cut between lists", "older", "same age"]
-)
-def test_faulty_file_neither_locks_out_nor_lets_in_even_after_a_restart(
-    port: Port, fault: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    contents = {
-        "missing": None,
-        "empty": b"",
-        "cut": port.current[:-40],
-        "cut between lists": crl(day=9),
-        "older": crl(day=5, number=4, issuer=port.issuer),
-        "same age": crl(day=5, number=5, issuer=port.issuer),
-    }
-    port.change(contents[fault])
-    port.certificates.renew()
-    assert caplog.text.count(f"--client-crl-file {port.path}: ") == 1
-    for _ in range(2):
-        assert port.rejected() == {"lost"}
-        assert port.certificates.revocations.problem
-        port.restart()
-    port.change(crl(port.lost, port.good, day=6, issuer=port.issuer))
-    assert port.rejected() == {"lost", "good"}
-    assert not port.certificates.revocations.problem
-
-
 @virtual
 async def test_first_list_is_durable_once_the_port_has_stopped(
     port: Port, monkeypatch: pytest.MonkeyPatch
@@ -171,23 +146,11 @@ def test_checksum_in_the_metrics_identifies_the_revoked_certificates(port: Port)
     assert checksums[0] == checksums[2] != checksums[1]
 
 
-def test_reloaded_list_is_saved_for_the_next_start(port: Port) -> None:
-    port.change(crl(port.lost, port.good, day=6, issuer=port.issuer))
-    port.certificates.stop()
-    port.path.write_bytes(port.current)
-    port.certificates = Certificates(port.files, port.path.parent)
-    assert port.rejected() == {"lost", "good"}
-
-
-def test_older_list_can_still_add_revocations(port: Port) -> None:
-    port.change(crl(port.good, day=1, issuer=port.issuer))
-    assert port.rejected() == {"lost", "good"}
-
-
-def test_older_lists_cannot_lift_a_revocation_in_two_steps(port: Port) -> None:
-    port.change(crl(port.lost, day=1, issuer=port.issuer))
-    port.change(crl(day=2, issuer=port.issuer))
-    assert port.rejected() == {"lost"}
+def test_faulty_file_is_logged_once(port: Port, caplog: pytest.LogCaptureFixture) -> None:
+    for count, content in enumerate((None, b"", crl(day=4, issuer=port.issuer)), 1):
+        port.change(content)
+        port.certificates.renew()
+        assert caplog.text.count(f"--client-crl-file {port.path}: ") == count
 
 
 def test_newer_list_lifts_a_revocation_with_a_warning(
@@ -217,7 +180,9 @@ UNKNOWN = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.9999.1"), b"\x05
 MALFORMED = x509.UnrecognizedExtension(x509.CRLEntryExtensionOID.CRL_REASON, b"\x05\x00")
 SCOPES = {
     "partition": scope("http://ca/1.crl"),
+    "other partition": scope("http://ca/2.crl"),
     "reason": scope(reason=x509.ReasonFlags.certificate_hold),
+    "other reason": scope(reason=x509.ReasonFlags.superseded),
     "users": scope(only_contains_user_certs=True),
     "CAs": scope(only_contains_ca_certs=True),
     "attributes": scope(only_contains_attribute_certs=True),
@@ -232,42 +197,55 @@ PARTIAL = {name: {"extension": extension} for name, extension in SCOPES.items()}
 }
 
 
-@pytest.mark.parametrize("options", PARTIAL.values(), ids=PARTIAL)
-def test_partial_list_adds_revocations_but_lifts_none(port: Port, options: dict) -> None:
-    port.change(crl(port.good, day=6, issuer=port.issuer, **options))
-    port.restart()
-    assert port.rejected() == {"lost", "good"}
-    assert port.certificates.revocations.problem
-    port.change(crl(port.good, day=7, issuer=port.issuer))
-    assert port.rejected() == {"good"}
-    assert not port.certificates.revocations.problem
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(len(PARTIAL)))
+def test_only_a_newer_complete_list_of_the_same_scope_lifts_a_revocation(
+    port: Port, seed: int
+) -> None:
+    """The file gets random lists, breaks and goes back in time, while the member restarts."""
+    random, names = Random(seed), [*PARTIAL]
+    kinds = ["complete", names[seed % len(names)], names[(seed - 1) % len(names)]]
+    serials = {name: read_certificate(pair[0]).serial_number for name, pair in port.pairs.items()}
+    # The kind of the list with each day and number, and the newest list behind each revocation
+    kind_of, revoked = {(5, 5): "complete"}, {"lost": (5, 5)}
+
+    def lifts(new: tuple[int, int], old: tuple[int, int]) -> bool:
+        old_scope = kind_of[old] if kind_of[old] in SCOPES else "complete"
+        return new > old and kind_of[new] == old_scope
+
+    port.certificates.revocations.save()
+    for step in range(40):
+        lists, content = {}, random.choice((b"", crl(day=99)))
+        for _ in range(random.choice((1, 1, 2))):
+            version = (4 + step // 4 + random.randrange(3), random.randrange(4, 7))
+            kind = kind_of.setdefault(version, random.choice(kinds))
+            count = 1 if "entry" in kind else random.randrange(2)
+            listed = lists.setdefault(version, random.sample([*port.pairs], count))
+            paths = [port.pairs[name][0] for name in listed]
+            options = {"day": version[0], "number": version[1], **PARTIAL.get(kind, {})}
+            content += crl(*paths, issuer=port.issuer, **options)
+        if is_faulty := random.random() < 0.2:
+            lists, content = {}, random.choice((None, b"", port.current[:-40], crl(day=99)))
+        port.change(content)
+        in_file = {name for listed in lists.values() for name in listed}
+        for version, listed in lists.items():
+            revoked |= {name: max(version, revoked.get(name, version)) for name in listed}
+            for name in revoked.keys() - in_file:
+                if lifts(version, revoked[name]):
+                    del revoked[name]
+        if random.random() < 0.15:
+            port.certificates.stop()
+            port.certificates = Certificates(port.files, port.path.parent)
+        assert port.certificates.connections.checks.revoked == {*map(serials.get, revoked)}, step
+        if revoked or not is_faulty:
+            assert bool(port.certificates.revocations.problem) == (in_file != revoked.keys()), step
+    assert port.rejected() == revoked.keys()
 
 
 def test_unknown_extensions_that_are_not_critical_are_ignored(port: Port) -> None:
     options = {"extension": UNKNOWN, "entry_extension": UNKNOWN, "critical": False}
     port.change(crl(port.good, day=6, issuer=port.issuer, **options))
     assert port.rejected() == {"good"}
-
-
-def test_revocation_in_a_delta_outlasts_its_base(port: Port) -> None:
-    delta = crl(port.good, day=6, issuer=port.issuer, extension=x509.DeltaCRLIndicator(5))
-    for content in (port.current + delta, port.current):
-        port.change(content)
-        assert port.rejected() == {"lost", "good"}
-    port.change(crl(day=7, issuer=port.issuer))
-    assert port.rejected() == set()
-
-
-@pytest.mark.parametrize("extension", SCOPES.values(), ids=SCOPES)
-def test_only_a_list_of_the_same_scope_lifts_a_revocation(port: Port, extension) -> None:
-    port.change(crl(port.lost, day=6, issuer=port.issuer, extension=extension))
-    others = [None, scope("http://ca/2.crl"), scope(reason=x509.ReasonFlags.superseded)]
-    others += [other for other in SCOPES.values() if other is not extension]
-    port.change(b"".join(crl(day=7, issuer=port.issuer, extension=other) for other in others))
-    port.restart()
-    assert port.rejected() == {"lost"}
-    port.change(crl(day=7, issuer=port.issuer, extension=extension))
-    assert port.rejected() == set()
 
 
 def test_revocations_that_were_saved_without_a_scope_take_that_of_their_list(port: Port) -> None:

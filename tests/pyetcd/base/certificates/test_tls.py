@@ -8,8 +8,10 @@ import ssl
 import subprocess
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, nullcontext
+from itertools import product
 from pathlib import Path
+from random import Random
 
 import pytest
 import trustme
@@ -23,7 +25,7 @@ from pyetcd.base.certificates.tls import RENEW_SECONDS, Certificates, certificat
 from pyetcd.client.v2 import tls_context
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.testing.certificates import Authority
-from tests.pyetcd.base.certificates.helpers import handshake, server_of
+from tests.pyetcd.base.certificates.helpers import crl, handshake, install, server_of
 from tests.support.virtual_time import virtual
 
 
@@ -256,13 +258,47 @@ def test_ca_without_key_usage_is_accepted(tmp_path: Path) -> None:
     assert handshake(server, tls_context(ca_file=pair[0]))
 
 
-def test_client_with_certificate_from_another_ca_is_rejected(ca: Authority, tmp_path: Path) -> None:
-    cert, key = ca.issue("member")
-    files = TlsFiles(cert, key, trusted_ca_file=ca.path, client_cert_auth=True)
-    stranger = Authority(tmp_path, "other").issue("stranger")
-    client = Certificates(TlsFiles(*stranger, trusted_ca_file=ca.path)).client()
-    with pytest.raises(ssl.SSLError):
-        handshake(server_of(Certificates(files)), client)
+@pytest.mark.slow
+@pytest.mark.every_build
+@pytest.mark.parametrize("prefix", ["", "peer-"])
+@pytest.mark.parametrize("restriction", ["", "allowed_names", "allowed_hosts"])
+def test_port_accepts_exactly_the_certificates_that_pass_every_check_as_its_files_change(
+    ca: Authority, tmp_path: Path, prefix: str, restriction: str
+) -> None:
+    random, bundle, revoked = Random(prefix + restriction), tmp_path / "cas", tmp_path / "crl"
+    issuers = [Authority(tmp_path, name) for name in ("old", "new")]
+    clients = {}
+    for issuer, name in product(issuers, ("a.example", "a.example.org", "b.example")):
+        cert, key = issuer.issue(name, name)
+        client = tls_context(ca_file=ca.path)
+        client.load_cert_chain(cert, key)
+        clients[issuer, name, str(Path(cert).rename(f"{issuer.path}-{name}"))] = client
+    allowed = frozenset(("a.example", "b.example"))
+    files = TlsFiles(
+        *ca.issue("member"),
+        trusted_ca_file=str(bundle),
+        client_cert_auth=True,
+        prefix=prefix,
+        crl_file=str(revoked),
+        **({restriction: allowed} if restriction else {}),
+    )
+    port = server = None
+    for day in range(8):
+        # The files change together or separately, and the port keeps its first context.
+        if day % 3 != 1:
+            trusted = random.sample(issuers, random.randint(1, 2))
+            install(bundle, b"".join(Path(issuer.path).read_bytes() for issuer in trusted))
+        if day % 3 != 2:
+            listed = random.sample([cert for _, _, cert in clients], 2)
+            install(revoked, crl(*listed, day=day))
+        port = port or Certificates(files)
+        port.renew()
+        server = server or server_of(port)
+        for (issuer, name, cert), client in clients.items():
+            is_valid = issuer in trusted and cert not in listed
+            is_allowed = name in allowed or not restriction
+            with nullcontext() if is_valid and is_allowed else pytest.raises(ssl.SSLError):
+                handshake(server, client)
 
 
 @pytest.mark.slow
@@ -306,21 +342,6 @@ def test_replaced_certificate_is_used_for_the_next_connection(ca: Authority) -> 
     ca.issue("member")
     certificates.renew()
     assert serial(server, certificates.client()) != before
-
-
-def test_client_of_a_rotated_ca_is_rejected(ca: Authority, tmp_path: Path) -> None:
-    cert, key = ca.issue("member")
-    files = TlsFiles(cert, key, trusted_ca_file=ca.path, client_cert_auth=True)
-    certificates = Certificates(files)
-    server = server_of(certificates)
-    old = certificates.client()
-    handshake(server, old)
-    replaced = Authority(tmp_path)
-    replaced.issue("member")
-    certificates.renew()
-    with pytest.raises(ssl.SSLError):
-        handshake(server, old)
-    handshake(server, certificates.client())
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])

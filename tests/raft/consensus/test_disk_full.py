@@ -1,6 +1,8 @@
 """A server whose disk has no room for proposals."""
 
 import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
 
 from raft.consensus.state import MOVING, NO_ROOM
 from raft.errors import ProposalDropped
@@ -42,24 +44,6 @@ def test_full_follower_applies_committed_entries_but_does_not_acknowledge_them()
     assert server.core.applied_index == 2
     assert server.disk.entries[-1].index == 1
     assert server.disk.hard_state.commit == 1
-
-
-def test_follower_persists_buffered_entries_once_disk_space_is_freed() -> None:
-    server = fill(make_server())
-    server.receive(2, Append(1, 1, 2, [SECOND, THIRD]))
-    server.core.report_disk_full(full=False)
-    server.run()
-    assert server.disk.entries[-1] == THIRD
-    assert sent(server.receive(2, Append(3, 1, 3, []))) == [AppendResponse(3)]
-
-
-def test_pending_acknowledgement_covers_only_durable_entries_when_the_disk_fills() -> None:
-    server = make_server()
-    server.holds_writes = True
-    server.receive(2, Append(1, 1, 1, [SECOND]))
-    fill(server)
-    server.receive(2, Append(2, 1, 1, [THIRD]))
-    assert set(map(str, sent(server.finish_write()))) == {str(AppendResponse(2))}
 
 
 def test_entries_that_cannot_be_persisted_do_not_count_in_votes() -> None:
@@ -217,15 +201,52 @@ def test_vote_does_not_wait_for_entries_that_cannot_be_persisted() -> None:
     assert (server.disk.hard_state.vote, server.disk.entries[-1].index) == (3, 1)
 
 
-def test_pending_entries_are_written_once_disk_space_is_freed() -> None:
-    server = make_server()
-    server.holds_writes = True
-    server.receive(2, Append(1, 1, 2, [SECOND, THIRD]))
-    assert sent(refuse_write(server)) == [AppendResponse(1)]
-    assert server.core.applied_index == 2
-    server.core.report_disk_full(full=False)
-    server.run()
-    assert server.disk.entries[-2:] == [SECOND, THIRD]
+@pytest.mark.slow
+@settings(max_examples=200)
+@given(
+    st.lists(
+        st.sampled_from(["append", "append", "commit", "fill", "free", "finish", "refuse"]),
+        min_size=5,
+        max_size=25,
+    ),
+    st.booleans(),
+)
+def test_follower_acknowledges_only_what_is_on_its_disk_and_stands_by_it(
+    steps: list[str], is_freed: bool
+) -> None:
+    server, log, commit, acknowledged = make_server(), [], 1, 1
+    for step in steps:
+        server.holds_writes, last = True, len(log) + 1
+        if step == "append":
+            log.append(Entry(last + 1, 1, NORMAL, b"a"))
+            responses = server.receive(2, Append(last, 1, commit, log[-1:]))
+        elif step == "commit":
+            responses = server.receive(2, Append(last, 1, commit := last, []))
+        elif step in ("fill", "free"):
+            server.core.report_disk_full(full=step == "fill")
+            responses = server.run()
+        elif server.writing is None:
+            continue
+        else:
+            responses = server.finish_write() if step == "finish" else refuse_write(server)
+        for response in sent(responses):
+            if response != AppendResponse(DISK_FULL):
+                assert isinstance(response, AppendResponse)
+                acknowledged = max(acknowledged, response.match_index)
+        assert max(acknowledged, server.disk.hard_state.commit) <= server.disk.entries[-1].index
+    server.holds_writes, last = False, len(log) + 1
+    if server.writing is not None:
+        server.finish_write()
+    if is_freed:
+        server.core.report_disk_full(full=False)
+        assert AppendResponse(last) in sent(server.receive(2, Append(last, 1, last, [])))
+        assert (server.disk.entries[1:], server.core.applied_index) == (log, last)
+    else:
+        assert server.core.applied_index == commit
+        server.tick(20)
+        for term, index in enumerate((acknowledged - 1, last), 9):
+            server.receive(3, Vote(index, 1, False), term=term)
+            assert server.disk.hard_state.vote == (3 if index == last else 0)
 
 
 def test_failed_write_retracts_no_acknowledged_entries() -> None:

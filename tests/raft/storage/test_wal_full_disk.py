@@ -2,15 +2,17 @@
 
 import errno
 from pathlib import Path
+from random import Random
 
 import pytest
 
 from raft.codec import Batch
 from raft.interfaces import Write
+from raft.sim.disk import SimulatedDisk
 from raft.storage.disk import DiskStorage, StorageConfig
 from raft.storage.filesystem import NoRoom
-from raft.storage.wal import Wal
-from raft.types import HardState
+from raft.storage.wal import SPARE, Wal
+from raft.types import Entry, HardState
 from tests.raft.storage.crash_files import UnflushedFiles
 from tests.raft.storage.sample_logs import SEGMENT, entries, load
 
@@ -30,41 +32,64 @@ class FullFiles(UnflushedFiles):
 
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
-def test_batch_can_be_retried_after_running_out_of_space(tmp_path: Path, number: int) -> None:
+def test_vote_still_fits_after_a_batch_has_been_refused(tmp_path: Path, number: int) -> None:
     files = FullFiles()
     wal = Wal.create(files, tmp_path, b"me", SEGMENT)
-    first = entries(1, 1, 6000)
-    wal.write(Batch(None, first, HardState(1, 1, 0)))
-    names = sorted(tmp_path.iterdir())
     files.errno = number
-    second = Batch(None, entries(2, 1, 6000), HardState(2, 1, 1))
-    for _ in range(2):
-        with pytest.raises(NoRoom):
-            wal.write(second)
-        assert sorted(tmp_path.iterdir()) == names
-    # Small batches still fit.
+    with pytest.raises(NoRoom):
+        wal.write(Batch(None, entries(1, 1, SEGMENT), HardState(1, 1, 0)))
     wal.write(Batch(None, [], HardState(2, 1, 0)))
-    files.errno = 0
-    wal.write(second)
+    assert not wal.make_room()
     wal.close()
-    image = load(tmp_path)
-    assert (image.entries, image.hard_state) == (first + second.entries, second.hard_state)
+    assert load(tmp_path).hard_state == HardState(2, 1, 0)
 
 
-def test_successful_retry_clears_each_space_shortage(tmp_path: Path) -> None:
-    files = FullFiles()
-    wal = Wal.create(files, tmp_path, b"me", SEGMENT)
-    for index in (1, 2):
-        batch = Batch(None, entries(index, 1, 2 * SEGMENT), HardState(1, 1, 0))
-        files.errno = errno.ENOSPC
-        with pytest.raises(NoRoom):
+@pytest.mark.parametrize("seed", range(8))
+def test_log_keeps_exactly_the_accepted_batches_while_free_space_varies(seed: int) -> None:
+    random, directory = Random(seed), Path("/wal")
+    disk = SimulatedDisk(random, directory)
+    wal = Wal.create(disk, directory, b"me", SEGMENT)
+    accepted: list[Entry] = []
+    refusals = 0
+
+    def leave_free(size: int) -> None:
+        disk.size_bytes = size + sum(map(len, map(disk.read, disk.list_directory(directory))))
+
+    for term in range(1, 60):
+        leave_free(random.choice((0, SEGMENT // 2, SEGMENT, 4 * SEGMENT)))
+        if wal.wants_room:
+            wal.make_room()
+        size = random.choice((10, SEGMENT // 8, SEGMENT // 3, 2 * SEGMENT))
+        batch = Batch(None, entries(len(accepted) + 1, 1, size, term), HardState(term, 1, 0))
+        names = disk.list_directory(directory)
+        try:
             wal.write(batch)
-        assert not wal.make_room()
-        files.errno = 0
-        wal.write(batch)
-        assert wal._missing_bytes == 0
-    wal.close()
-    assert len(load(tmp_path).entries) == 2
+        except NoRoom:
+            refusals += 1
+            assert disk.list_directory(directory) == names
+            # The disk counts as full until the batch fits, or the server would retry it for ever.
+            assert wal.wants_room
+            assert not wal.make_room()
+            if random.random() < 0.5:
+                continue
+            leave_free(4 * SEGMENT)
+            if random.random() < 0.5:
+                assert wal.make_room()
+                assert not wal.is_short
+            wal.write(batch)
+            leave_free(SEGMENT)
+            assert wal.make_room()
+        accepted += batch.entries
+        left = [path for path in disk.list_directory(directory) if path.suffix != ".wal"]
+        assert left in ([], [directory / SPARE])
+        if random.random() < 0.2:
+            disk.lose_power()
+            for path in disk.list_directory(directory):
+                if path.suffix == ".tmp":
+                    disk.remove(path)  # As `DiskStorage.open` does
+            wal, image, _ = Wal.open(disk, directory, 0, SEGMENT)
+            assert (image.entries, image.hard_state) == (accepted, batch.hard_state)
+    assert refusals
 
 
 def test_write_after_io_error_is_refused(tmp_path: Path) -> None:
@@ -96,28 +121,6 @@ def test_next_segment_is_preallocated_when_the_current_one_is_half_full(tmp_path
     wal.close()
     assert len(load(tmp_path).entries) == 2
     assert len(list(tmp_path.glob("*.wal"))) == 2
-
-
-def test_disk_counts_as_full_until_the_failed_batch_fits(tmp_path: Path) -> None:
-    """Otherwise, the server would try the same batch again and again."""
-    files = FullFiles()
-    wal = Wal.create(files, tmp_path, b"me", SEGMENT)
-    assert not wal.wants_room
-    files.errno = errno.ENOSPC
-    batch = Batch(None, entries(1, 1, 2 * SEGMENT), HardState(1, 1, 0))
-    with pytest.raises(NoRoom):
-        wal.write(batch)
-    assert wal.wants_room
-    assert not wal.make_room()
-    wal.write(Batch(None, [], HardState(1, 1, 0)))
-    assert not wal.make_room()
-    files.errno = 0
-    assert wal.make_room()
-    assert not wal.is_short
-    wal.write(batch)
-    wal.close()
-    assert load(tmp_path).entries == batch.entries
-    assert list(tmp_path.glob("*.tmp")) == []
 
 
 def test_last_quarter_is_reserved_for_terms_and_votes(tmp_path: Path) -> None:

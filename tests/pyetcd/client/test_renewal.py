@@ -2,6 +2,8 @@
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
+from random import Random
 from types import SimpleNamespace
 
 import pytest
@@ -110,13 +112,54 @@ async def test_overlapping_renewals_of_healthy_leases_are_not_retried(monkeypatc
     assert members.requests == 200
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
 @virtual
-async def test_ttl_of_a_slow_renewal_counts_from_the_request(monkeypatch):
-    members = Members(monkeypatch, 3, latency=3)
-    renewal = members.keep()
-    await asyncio.sleep(TTL / 4 + 3.5)
-    assert renewal.seconds_left == pytest.approx(TTL - 3.5)
-    assert members.in_flight == 0
+async def test_client_never_relies_on_a_lease_for_longer_than_the_server_keeps_it(
+    monkeypatch, seed
+):
+    """Requests and responses are delayed or lost at random, and so overtake each other."""
+    random = Random(seed)
+    members = Members(monkeypatch, random.randint(1, 3))
+    delays = (0.001, 0.05, *random.choices((0.5, 2, 6), k=8))
+    # When each lease expires on the server, and the leases that the client has reported as lost
+    expires_at, lost = {}, set()
+    relied_on = []
+
+    async def renew(renewal, ttl, url, timeout_seconds):
+        await asyncio.sleep(random.choice(delays) * random.random())
+        if random.random() < 0.3:
+            raise Unavailable(())
+        if is_alive := members.now() < expires_at[renewal]:
+            expires_at[renewal] = members.now() + ttl
+        await asyncio.sleep(random.choice(delays) * random.random())
+        if random.random() < 0.3:
+            raise Unavailable(())
+        return ttl if is_alive else 0
+
+    async def hold(ttl):
+        renewal, asked_at = Renewal(), members.now()
+        expires_at[renewal] = asked_at + ttl
+        await asyncio.sleep(random.uniform(0, ttl * 0.9))
+        renewal.start(asked_at, ttl)
+        await renewal.make_fresh(members.renewals, partial(renew, renewal, ttl))
+        relied_on.append(renewal)
+        await renewal.run(members.renewals, partial(renew, renewal, ttl))
+        assert not renewal.seconds_left
+
+    async with asyncio.TaskGroup() as group:
+        tasks = [group.create_task(hold(ttl)) for ttl in (1, 2, 2, 3, 3, 5, 10, TTL)]
+        for _ in range(600):
+            await asyncio.sleep(0.05)
+            for renewal in relied_on:
+                if renewal.seconds_left:
+                    assert renewal not in lost
+                    assert renewal.expires_at <= expires_at[renewal]
+                else:
+                    lost.add(renewal)
+        assert sum(task.done() for task in tasks) == len(lost) > 0
+        for task in tasks:
+            task.cancel()
 
 
 @virtual

@@ -1,5 +1,7 @@
 """The permissions that requests need."""
 
+from random import Random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -236,12 +238,26 @@ def test_permission_for_the_keys_of_a_lease_is_cached() -> None:
         assert lease.is_within(all_keys)
         assert not lease.is_within(others)
     assert Counted.count < 2000
-    for name in sorted(names):
-        if name.startswith(b"k5"):
-            assert not lease.is_within(others)
-            lease.keys.discard(name)
-    assert lease.is_within(others)
-    lease.attach(b"k55")
-    assert (lease.is_within(others), lease.is_within(all_keys)) == (False, True)
-    lease.attach(b"x")
-    assert not lease.is_within(all_keys)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_cached_permission_for_a_lease_always_matches_its_current_keys(seed: int) -> None:
+    random, leases, attached = Random(seed), Leases(), set()
+    leases.add(lease := Lease(1, 60, 0))
+    keys = [b"a", b"b", b"c", b"d"]
+    # Either all users fit into the cache, or they displace each other.
+    allowed = [random.sample(keys, random.randint(1, 4)) for _ in range(20 if seed % 2 else 3)]
+    users = [(KeyRanges([(key, b"") for key in own]), {*own}) for own in allowed]
+    for _ in range(300):
+        key, choice = random.choice(keys), random.random()
+        if choice < 0.45:
+            leases.attach(key, 1)
+            attached.add(key)
+        elif choice < 0.8:
+            leases.detach(key, 1)
+            attached.discard(key)
+        else:
+            leases.detach_all(detached := random.sample(keys, random.randint(1, 3)))
+            attached.difference_update(detached)
+        for writable, own in random.sample(users, 2):
+            assert lease.is_within(writable) == (attached <= own)

@@ -65,20 +65,24 @@ class Pair:
     frame_size=st.integers(1, 60),
     piece=st.integers(1, 80),
     padding=st.none() | st.integers(0, 5),
+    missing=st.just(0) | st.integers(1, 20),
 )
-def test_messages_arrive_however_they_are_divided(
-    messages: list[bytes], frame_size: int, piece: int, padding: int | None
+def test_only_whole_messages_arrive_however_they_are_divided_or_cut_off(
+    messages: list[bytes], frame_size: int, piece: int, padding: int | None, missing: int
 ) -> None:
     pair = Pair()
     call, stream = pair.start(b"request")
     assert pair.uploaded(stream) == prefixed(b"request")
     pair.server.send_headers(stream, GRPC)
-    data = b"".join(map(prefixed, messages))
+    data = b"".join(map(prefixed, messages))[: -missing or None]
     for start in range(0, len(data), frame_size):
         pair.server.send_data(stream, data[start : start + frame_size], pad_length=padding)
     pair.server.send_headers(stream, OK, end_stream=True)
     pair.talk(piece)
-    assert ([*call.messages], call.code, pair.client.calls) == (messages, 0, {})
+    while len(whole := b"".join(map(prefixed, messages))) > len(data):
+        messages = messages[:-1]
+    status = (0, "") if whole == data else (NO_STATUS, "the response is incomplete")
+    assert ([*call.messages], (call.code, call.reason), pair.client.calls) == (messages, status, {})
 
 
 def test_each_call_gets_its_own_status_while_the_header_table_changes() -> None:
@@ -228,16 +232,6 @@ def test_streams_are_released_however_a_call_ends() -> None:
     assert pair.saw(events.StreamReset) == [1, 5, 7]
     pair.client.end_requests(calls[2])
     assert not pair.client.output
-
-
-def test_truncated_message_is_no_success() -> None:
-    pair = Pair()
-    call, stream = pair.start()
-    pair.server.send_headers(stream, GRPC)
-    pair.server.send_data(stream, prefixed(b"message")[:-1])
-    pair.server.send_headers(stream, OK, end_stream=True)
-    pair.talk()
-    assert (call.code, call.reason) == (NO_STATUS, "the response is incomplete")
 
 
 @pytest.mark.parametrize(("status", "kind"), [(502, "application/grpc"), (200, "text/html")])

@@ -2,12 +2,15 @@
 
 import asyncio
 import errno
+from base64 import b64encode
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from random import Random
 from typing import Any
 
 import pytest
 from h2 import events
+from h2.exceptions import ProtocolError
 
 from pyetcd.client import Refused, Unavailable
 from pyetcd.client.async_stream import AsyncStream
@@ -17,6 +20,8 @@ from pyetcd.client.transport import CONTINUE_SECONDS, Address
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import keep_alive
 from pyetcd.protocol.framing import frames
+from pyetcd.protocol.messages.message import PREFIX_BYTES, prefixed
+from pyetcd.protocol.messages.rpc import PutRequest, PutResponse, ResponseHeader
 from tests.pyetcd.client.grpc.virtual_server import (
     GRPC,
     OTHER_URL,
@@ -150,18 +155,80 @@ PROXY_CLAIMS = {
 }
 
 
-@pytest.mark.parametrize("claim", PROXY_CLAIMS)
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(6))
 @virtual
-async def test_write_that_was_sent_is_not_repeated_whatever_a_proxy_claims(
-    server: Server, connect: Connect, claim: str
+async def test_write_is_sent_at_most_once_and_reported_truthfully_whatever_fails(
+    server: Server, connect: Connect, seed: int
 ) -> None:
-    server.handle, server.gateway_response = PROXY_CLAIMS[claim], b"HTTP/1.0 200 OK\r\n\r\n{}"
-    async with connect(URL, OTHER_URL) as gateway:
-        with pytest.raises(Unavailable) as caught:
-            await put(gateway)
-        assert (caught.value.maybe_done, server.calls) == (True, ["Put"])
-        server.handle = Peer.respond
+    """Concurrent writes meet members that hang or disconnect, and proxies that claim anything."""
+    random, loop = Random(seed), asyncio.get_running_loop()
+    server.max_streams = random.choice((3, 100))
+    server.gateway_response = b"HTTP/1.0 200 OK\r\n\r\n{}"
+    # The revision with which each call has succeeded, and what the client has made of each write
+    revisions: dict[tuple[Peer, int], int] = {}
+    outcomes: dict[bytes, Any] = {}
+
+    def succeed(peer: Peer, stream: int) -> None:
+        header = ResponseHeader(revision=len(revisions) + 1)
+        peer.h2.send_headers(stream, GRPC + [("server", "proxy")] * (seed % 2))
+        peer.h2.send_data(stream, prefixed(PutResponse(header).encode()))
+        peer.finish(stream)
+        revisions[peer, stream] = header.revision
+
+    def disconnect(peer: Peer, _: int) -> None:
+        peer.is_hung = peer.is_closed = True
+        peer.stream.connection_lost(ConnectionResetError())
+
+    def hang(peer: Peer, _: int) -> None:
+        peer.is_hung = True
+
+    fates = [*PROXY_CLAIMS.values(), disconnect, hang, lambda *_: None, *[succeed] * 10]
+
+    def act(peer: Peer, stream: int) -> None:
+        fate = random.choice(fates)
+        # A write that has not arrived in full cannot succeed.
+        if not peer.is_closed and (fate is not succeed or stream in requests_of(peer)):
+            with suppress(ProtocolError):  # The client has cancelled the call.
+                fate(peer, stream)
+                peer.flush()
+
+    async def write(key: bytes) -> None:
+        try:
+            outcomes[key] = await gateway.call("kv/put", {"key": b64encode(key).decode()})
+        except Unavailable as error:
+            outcomes[key] = error
+
+    server.handle = lambda *call: loop.call_later(random.choice((0, 0.01, 0.01, 1)), act, *call)
+    server.hangs = lambda _: random.random() < 0.1
+    async with connect(*[URL, OTHER_URL][: 1 + bool(seed % 3)]) as gateway:
+        async with asyncio.TaskGroup() as writes:
+            for number in range(60):
+                writes.create_task(write(b"%d" % number))
+                await asyncio.sleep(random.choice((0, 0, 0.005, 0.3, 3)))
+        server.handle, server.hangs = Peer.respond, lambda _: False
+        await asyncio.sleep(2)
         assert await put(gateway) == FIELDS
+    calls = {
+        (peer, stream): key for peer in server.peers for stream, key in requests_of(peer).items()
+    }
+    for key, outcome in outcomes.items():
+        sent = [call for call in calls if calls[call] == key]
+        assert len(sent) <= 1, key
+        if isinstance(outcome, Unavailable):
+            assert outcome.maybe_done or not sent, key
+        else:
+            assert [outcome] == [{"header": {"revision": str(revisions[call])}} for call in sent]
+    assert len({type(outcome) for outcome in outcomes.values()}) == 2
+
+
+def requests_of(peer: Peer) -> dict[int, bytes]:
+    """Return the key of each write that has reached a peer, by stream."""
+    return {
+        event.stream_id: PutRequest.decode(event.data[PREFIX_BYTES:]).key
+        for event in peer.events
+        if isinstance(event, events.DataReceived) and event.stream_id in peer.headers
+    }
 
 
 @pytest.mark.parametrize("claim", ["REFUSED_STREAM", "UNAVAILABLE", "502", "503"])

@@ -47,10 +47,10 @@ class Cleanup:
         """Wait until the cleanup has finished, has failed on every endpoint, or is overdue."""
         await self._settled.wait()
 
-    async def wait_briefly(self, seconds: float = _BRIEF_SECONDS) -> None:
+    async def wait_briefly(self) -> None:
         """Like `wait`, but only for as long as a member that works would need."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
+            async with asyncio.timeout(_BRIEF_SECONDS):
                 await self.wait()
 
     async def send(self, request: Callable[[bool], Awaitable[T]]) -> T:

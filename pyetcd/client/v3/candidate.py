@@ -130,13 +130,16 @@ class Candidate:
                 # The user may no longer read the key, or a proxy does not allow watches.
                 await asyncio.sleep(self._check_seconds)
 
-    async def leave(self) -> bool:
-        """Give up the place or the lock. Return False if it had been lost."""
+    async def leave(self, *, waits: bool = True) -> bool:
+        """Give up the place or the lock. Return False if it had been lost.
+
+        Without `waits`, the key is removed only in the background.
+        """
         self._was_lost = self.tenure.is_over
         # End the tenure first, because the next holder may start before our response arrives.
         self.tenure.end()
         had_lease = await self._lease._clean_up(
-            self._remove, ends_lease=self._owns_lease, is_urgent=not self.is_admitted
+            self._remove, ends_lease=self._owns_lease, is_urgent=not self.is_admitted, waits=waits
         )
         return had_lease and not self._was_lost
 

@@ -14,8 +14,8 @@ from pyetcd.client.v3.tenure import running
 
 # How long a request may take before all endpoints are asked, and the pause before each repeat
 _PATIENCE_SECONDS: Final = 0.25
-# How long they get to respond. With the pause and the cleanup, a caller is 2.5 seconds late.
-_PROBE_SECONDS: Final = 1.25
+# How long they get to respond, which must allow for a few new connections through a balancer
+_PROBE_SECONDS: Final = 2.0
 
 
 class NoResponse(TimeoutError):
@@ -30,6 +30,10 @@ class Deadline:
     ) -> None:
         # A try-lock is bounded only by the timeouts of its requests.
         self.is_single_try = wait_seconds == 0
+        # Whether `responding` has raised NoResponse
+        self.has_given_up = False
+        # Whether a request has been slow, although the cluster works
+        self.has_met_slow_member = False
         self._loop = asyncio.get_running_loop()
         self._ends_at = self._loop.time() + wait_seconds if wait_seconds else None
         self._failure = f"did not get the {noun} {name} within {wait_seconds} s"
@@ -49,6 +53,7 @@ class Deadline:
                 with running(self._expire_if_silent(limit, self._ends_at)):
                     yield
         except TimeoutError:
+            self.has_given_up = True
             raise NoResponse(f"{self._failure}; no member responded in time") from None
 
     @asynccontextmanager
@@ -65,12 +70,12 @@ class Deadline:
             raise error from None
 
     async def _expire_if_silent(self, limit: asyncio.Timeout, ends_at: float) -> None:
-        """Make `limit` expire once the deadline has passed and no member reports a leader."""
+        """Make `limit` expire once the deadline has passed and the cluster does not work."""
         pause = max(ends_at - self._loop.time() - _PROBE_SECONDS, _PATIENCE_SECONDS)
         has_leader = True
         while has_leader:
             await asyncio.sleep(pause)
             has_leader = await self._probe.finds_leader(_PROBE_SECONDS)
-            pause = _PATIENCE_SECONDS
+            self.has_met_slow_member, pause = has_leader, _PATIENCE_SECONDS
         if not limit.expired():
             limit.reschedule(self._loop.time())

@@ -11,20 +11,30 @@ from pyetcd.client.request import JSON, EndpointRequest
 from pyetcd.client.transport import CONTINUE_SECONDS, NEEDS_LEADER
 from pyetcd.client.v3.tenure import running
 
-# A member without a leader rejects this before it checks the caller, so it needs no login.
-_REQUEST: Final = EndpointRequest(
+# A member without a leader rejects these before it checks the caller, so they need no login.
+_STATUS: Final = EndpointRequest(
     "POST",
     "/v3/maintenance/status",
     content_type=JSON,
     headers=tuple(NEEDS_LEADER.items()),
     idempotent=True,
+    # Behind a balancer, the next attempt takes a new connection, which may lead to another member.
+    timeout_seconds=0.75,
     fields={},
+)
+_QUORUM_READ: Final = _STATUS._replace(
+    target="/v3/cluster/member/list", fields={"linearizable": True}
 )
 _RETRY_SECONDS: Final = 0.25
 
 
 class LeaderProbe:
-    """Asks whether any member has a leader. Concurrent callers share the requests."""
+    """Asks whether the cluster has a leader and a quorum. Concurrent callers share the requests.
+
+    One member's word is not enough, because it takes a while to notice that it is alone. It must
+    complete a read, unless most endpoints report a leader. If that one has just failed, they are
+    about to elect another.
+    """
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
@@ -37,7 +47,7 @@ class LeaderProbe:
         return 2 * max(self._endpoints.timeout_seconds, 2 * CONTINUE_SECONDS)
 
     async def finds_leader(self, seconds: float) -> bool:
-        """Return whether a member reports a leader within this time."""
+        """Return whether the cluster shows within this time that it works."""
         loop = asyncio.get_running_loop()
         asked_at = loop.time()
         with suppress(TimeoutError):
@@ -49,14 +59,22 @@ class LeaderProbe:
         return False
 
     async def _ask_all(self) -> None:
+        urls, witnesses = self._endpoints.urls, set[str]()
+
+        async def ask(url: str) -> None:
+            while True:
+                if await self._is_served(url, _STATUS):
+                    witnesses.add(url)
+                    if 2 * len(witnesses) > len(urls) or await self._is_served(url, _QUORUM_READ):
+                        return
+                await asyncio.sleep(_RETRY_SECONDS)
+
         with ExitStack() as stack:
-            tasks = [stack.enter_context(running(self._ask(url))) for url in self._endpoints.urls]
+            tasks = [stack.enter_context(running(ask(url))) for url in urls]
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
 
-    async def _ask(self, url: str) -> None:
-        """Return once the member at `url` has a leader."""
-        while True:
-            with suppress(ClientError):
-                if (await self._endpoints.ask(url, _REQUEST)).status < 500:
-                    return
-            await asyncio.sleep(_RETRY_SECONDS)
+    async def _is_served(self, url: str, request: EndpointRequest) -> bool:
+        try:
+            return (await self._endpoints.ask(url, request)).status < 500
+        except ClientError:
+            return False

@@ -107,6 +107,7 @@ class Lease:
         *,
         ends_lease: bool,
         is_urgent: bool = False,
+        waits: bool = True,
     ) -> bool:
         """Start a cleanup of the lease or of one of its keys, and wait for it within reason.
 
@@ -129,7 +130,8 @@ class Lease:
                 log.warning("a lock on lease %x has not been released: %s", self.id, error)
 
         cleanup = self._gateway.background.cleanups.start(work, wait_seconds, report)
-        await (cleanup.wait_briefly(MIN_WAIT_SECONDS) if is_urgent else cleanup.wait())
+        if waits:
+            await (cleanup.wait_briefly() if is_urgent else cleanup.wait())
         return was_held and not self._was_missing
 
     async def _send_revocation(self, cleanup: Cleanup) -> None:

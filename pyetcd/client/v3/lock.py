@@ -8,6 +8,7 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field
 
 from pyetcd.client.endpoints import check_wait, warn
+from pyetcd.client.errors import Unavailable
 from pyetcd.client.v3.admission import Admission
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.candidate import Candidate, created_at
@@ -75,7 +76,13 @@ async def acquire(
     if value is None:
         value = f"{socket.gethostname()}:{os.getpid()}"
     async with deadline.responding():
-        used = await _lease_for(gateway, lease, ttl_seconds)
+        try:
+            used = await _lease_for(gateway, lease, ttl_seconds)
+        except Unavailable:
+            if not deadline.has_met_slow_member:
+                raise
+            # A balancer's single address fails over only with the next request.
+            used = await _lease_for(gateway, lease, ttl_seconds)
     candidate = Candidate(gateway, name, admission, used, owns_lease=lease is None)
     with nullcontext() if used is lease else kept_alive(used):
         tenure = candidate.tenure
@@ -89,7 +96,7 @@ async def acquire(
                 with running(candidate.guard()):
                     yield Lock(candidate.key, candidate.token, used, _tenure=tenure)
         finally:
-            was_held = await candidate.leave()
+            was_held = await candidate.leave(waits=not deadline.has_given_up)
     if not was_held:
         raise LeaseLost(used.id)
 

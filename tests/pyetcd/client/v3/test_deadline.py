@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from pyetcd.client import AsyncClient
 from pyetcd.client.v3.deadline import NoResponse
 from raft.sim import SECOND
 from scripts.sim.coordination.machine import Route
@@ -16,6 +17,7 @@ from tests.locks.sites import (
     V3Program,
     etcd_site,
 )
+from tests.pyetcd.client.grpc.balancer import Balancer
 
 pytestmark = pytest.mark.slow
 
@@ -31,8 +33,12 @@ class CampaignProgram(V3Program):
 KINDS = [V3Program, GatewayProgram, SemaphoreProgram, ExistingLeaseProgram, CampaignProgram]
 
 
+def member_at(url: str) -> int:
+    return int(url.split(":")[1].rpartition(".")[2])
+
+
 def preferred_member(program) -> int:
-    return int(program.client._endpoints.preferred.split(":")[1].rpartition(".")[2])
+    return member_at(program.client._endpoints.preferred)
 
 
 def pause(member, seconds: float = 60) -> None:
@@ -100,6 +106,28 @@ def test_cluster_without_a_quorum_ends_the_wait_promptly_and_works_later(kind, w
         assert site.within(8, lambda: attempt.holds)
 
 
+@pytest.mark.parametrize("survivor", ["leader", "follower"])
+def test_member_that_has_not_noticed_the_loss_of_the_quorum_does_not_prolong_the_wait(survivor):
+    with etcd_site(V3Program, 3) as site:
+        program, cluster = site.program(), site.cluster
+        alone = cluster.leader if survivor == "leader" else cluster.followers[0]
+        for member in cluster.running():
+            if member is not alone:
+                pause(member)
+        attempt = program.attempt(0.1)
+        assert site.within(LATE_SECONDS, attempt.task.done)
+        assert isinstance(attempt.error, NoResponse)
+
+
+def test_free_lock_is_acquired_although_only_one_endpoint_can_be_reached():
+    with etcd_site(V3Program, 3) as site:
+        program = site.program()
+        for url in program.client._endpoints.urls[:2]:
+            program.machine.route(member_at(url), Route.BLACK_HOLED)
+        attempt = program.attempt(0.1)
+        assert site.within(8, lambda: attempt.holds)
+
+
 def test_cluster_that_stops_during_the_failover_ends_the_wait():
     with etcd_site(V3Program, 3) as site:
         program = site.program()
@@ -143,3 +171,14 @@ def test_attempts_of_one_client_share_their_probes():
             program.attempt(0.1)
         site.run(1)
         assert 0 < sum("status" in request for request in requests) <= 12
+
+
+@pytest.mark.asyncio
+async def test_free_lock_is_acquired_although_the_member_behind_a_balancer_hangs(etcd, monkeypatch):
+    # On a busy machine, the probe may take longer. It still has to succeed before the call fails.
+    monkeypatch.setattr("pyetcd.client.v3.deadline._PROBE_SECONDS", 20)
+    async with Balancer(etcd.url) as balancer, AsyncClient(balancer.url) as client:
+        await client.get(NAME)
+        balancer.hang()
+        async with client.lock(NAME, wait_seconds=0.1) as lock:
+            assert lock.is_held

@@ -2,6 +2,7 @@
 
 from collections import Counter, defaultdict
 from pathlib import Path
+from typing import Final
 
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.draft import Draft
@@ -9,6 +10,9 @@ from pyetcd.deployment.layout import GENERATED_SETTINGS, OVERRIDES, SETTINGS, SH
 from pyetcd.deployment.machines import ADMIN, Machine
 from pyetcd.deployment.settings import ADDRESS_MATCH, MEMBER_LIST, Variables
 from pyetcd.deployment.validation import validate
+
+# The endings of the copies that editors leave beside a file
+_EDITOR_SUFFIXES: Final = ("~", "#", ".bak", ".orig", ".swp")
 
 
 class MemberSettings:
@@ -148,12 +152,15 @@ class MemberSettings:
     def review(self) -> None:
         """Point out the files and lines in the administrator's folder that have no effect."""
         known = [self._shared_file, *map(self._overrides_file, self.machines)]
+        names = ", ".join(file.relative_to(self._admin).as_posix() for file in known)
         misplaced = [path for path in self._draft.files_in(self._admin) if path.suffix == ".env"]
         for path in (*misplaced, *self._draft.files_in(self._admin / OVERRIDES)):
             if path not in known:
-                self._draft.note(
-                    f"{path} has no effect, because it is not {OVERRIDES}/NAME.env of a member."
-                )
+                if not path.name.endswith(_EDITOR_SUFFIXES):
+                    self._draft.note(
+                        f"Warning: {path} has no effect. Delete it, or move its settings to one"
+                        f" of the files that are read in {self._admin}: {names}."
+                    )
                 continue
             distinct = dict.fromkeys(settings.assignments(self._draft.require(path), path))
             for name, count in Counter(name for name, _ in distinct).items():

@@ -185,7 +185,7 @@ def parse_package_levels(text: str) -> dict[str, int]:
         parts = setting.split("=")
         if len(parts) != 2:
             raise LevelsError(f"oddly structured `pkg=level` option: {setting}")
-        levels[parts[0]] = parse_level(parts[1])
+        levels[parts[0].strip()] = parse_level(parts[1])
     return levels
 
 

@@ -9,8 +9,6 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pyetcd.config.command_line import BOOLEANS
-from pyetcd.config.flags import FLAGS
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.folders import ClusterFolder
@@ -46,7 +44,6 @@ CREDENTIALS: Final = {
     },
 }
 _MEMBER_FILES: Final = (*CREDENTIALS, SETTINGS, GENERATED_SETTINGS, UNIT, SCRIPT)
-_FORCE: Final = FLAGS["force-new-cluster"].environment
 _OWN_WHEEL: Final = "pyetcd_server-*.whl"
 _SOURCES: Final = "a clone of pyetcd, its source archive, its wheel or a directory of wheels"
 
@@ -126,17 +123,6 @@ def check_folder(folder: ClusterFolder, members: list[Desired]) -> None:
             if path.name not in _MEMBER_FILES:
                 folder.draft.note(f"{path} is not installed, because pyetcd init did not write it.")
     folder.check_settings()
-
-
-def check_not_forced(members: list[Desired]) -> None:
-    """Raise InitError if a member would remove all others whenever it restarts."""
-    for desired in members:
-        if BOOLEANS.get(desired.value(_FORCE).strip().lower()):
-            raise InitError(
-                f"{desired.machine.name} has {_FORCE}, so a restart would remove the other members;"
-                f" delete that line from /etc/{SETTINGS} on {desired.machine.host}, and from the"
-                " administrator's folder"
-            )
 
 
 def script_for(folder: ClusterFolder, machine: Machine) -> dict[str, bytes]:

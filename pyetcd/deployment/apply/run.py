@@ -7,7 +7,7 @@ from pyetcd.deployment import InitError
 from pyetcd.deployment.apply import changes, revocation
 from pyetcd.deployment.apply.cluster import View
 from pyetcd.deployment.apply.connections import Connections
-from pyetcd.deployment.apply.desired import Desired, check_folder, check_not_forced, read_desired
+from pyetcd.deployment.apply.desired import Desired, check_folder, read_desired
 from pyetcd.deployment.apply.plan import (
     Action,
     Step,
@@ -142,8 +142,6 @@ class Run:
         survey = revocation.reconcile(self._folder, self._connections.survey(self._desired))
         self._folder.draft.check_current()
         self._folder.check_settings()  # The folder now has the edits from the machines.
-        # Not in `check_folder`, because the setting usually comes from an edit on a machine.
-        check_not_forced(survey.desired)
         self._desired = survey.desired
         if postpones:
             survey = revocation.postpone(self._folder, survey)

@@ -52,6 +52,8 @@ def validate(
         config = config_from(settings, variables)
     except ConfigError as error:
         raise InitError(str(error)) from None
+    for name, reason in values.find_port_conflicts(settings):
+        report(name, describe(name, reason))
     for name, reason in (*paths.find_doubts(variables), *values.find_doubts(variables, settings)):
         report(name, describe(name, reason), may_warn=True)
     return warnings + [note.text for note in config.notes if note.level >= logging.WARNING]

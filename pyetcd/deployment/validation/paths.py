@@ -37,6 +37,11 @@ _NOT_PATHS: Final = {
     ),
     rf"^[^\w./]|^[\w-]+=|^{_TOP_LEVEL}": f"this would be below {HOME}; {_ABSOLUTE}",
 }
+_STORES: Final = ("ETCD_DATA_DIR", "ETCD_WAL_DIR", BACKUP_DIR)
+_LOGS: Final = ("ETCD_AUDIT_LOG_OUTPUT", "ETCD_LOG_OUTPUTS", "ETCD_LOG_OUTPUT")
+# The service has a private /tmp and /var/tmp, which systemd deletes when it stops.
+_PRIVATE: Final = re.compile("/+(var/)?tmp(/|$)")
+_IN_RAM: Final = re.compile("/+((var/)?run(?!/media/)|dev/shm)(/|$)")
 _S3: Final = "s3://bucket/prefix"
 
 
@@ -44,9 +49,9 @@ def find_mistake(name: str, text: str) -> str:
     """Return why a variable's value cannot be the path that it should be, or ""."""
     match name:
         case "ETCD_DATA_DIR" if text == IN_MEMORY:
-            return ""
+            return ""  # See `find_doubts`.
         case "ETCD_DATA_DIR" if text.lower().strip(":") == IN_MEMORY.strip(":"):
-            return f"expected {IN_MEMORY} with its colon, or an absolute path"
+            return _ABSOLUTE
         case "ETCD_DATA_DIR" | "ETCD_WAL_DIR":
             return _directory_mistake(text)
         case "ETCD_BACKUP_DIR":
@@ -64,6 +69,17 @@ def find_mistake(name: str, text: str) -> str:
 
 def find_doubts(variables: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """Yield the name of each path that works but is probably a mistake, and the reason."""
+    for name in (*_STORES, *_LOGS):
+        for path in map(_absolute, variables.get(name, "").split(",")):
+            if _PRIVATE.match(path) or (name in _STORES and _IN_RAM.match(path)):
+                yield name, "a restart deletes this directory; expected a path on a permanent disk"
+    if variables.get("ETCD_DATA_DIR") == IN_MEMORY:
+        yield "ETCD_DATA_DIR", f"every restart would delete the member's data; {_ABSOLUTE}"
+    stores = {name: _absolute(variables[name]) for name in _STORES if variables.get(name)}
+    same = [name for name, path in stores.items() if path == stores.get(BACKUP_DIR)]
+    if len(same) > 1:
+        for name in same:
+            yield name, f"{' and '.join(same)} are the same directory; give each its own"
     text = variables.get(BACKUP_DIR, "")
     # This is what a bucket without its scheme looks like.
     if text and not text.startswith(("/", "./", "../")) and "://" not in text:
@@ -72,6 +88,10 @@ def find_doubts(variables: Mapping[str, str]) -> Iterator[tuple[str, str]]:
             f"the backups would be on the data disk; expected {_S3}, or an absolute path such as"
             f" {posixpath.join(HOME, text)} if that is intended",
         )
+
+
+def _absolute(text: str) -> str:
+    return posixpath.normpath(posixpath.join(HOME, text.strip()))
 
 
 def _path_mistake(text: str) -> str:

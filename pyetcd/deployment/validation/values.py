@@ -5,12 +5,13 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Address
+from itertools import permutations
 from typing import Final
 
 from pyetcd.base.parsers.units import parse_size
 from pyetcd.base.parsers.urls import UrlError, address, is_unix, parse_url_list, parse_urls_map
-from pyetcd.base.system.logs import LevelsError, parse_package_levels
-from pyetcd.config.command_line import Settings, parse_number, parse_seconds
+from pyetcd.base.system.logs import PACKAGES, LevelsError, parse_package_levels
+from pyetcd.config.command_line import BOOLEANS, Settings, parse_number, parse_seconds
 from pyetcd.config.flags import FLAGS, Kind
 
 # The plausible values of each flag. Others usually lack a unit, or have the wrong one.
@@ -20,6 +21,11 @@ _RANGES: Final = {
     "max-request-bytes": ("8KiB", "60MiB"),
     "audit-log-max-bytes": ("16MiB", "100TiB"),
     "max-txn-ops": ("1", "1000000000"),
+    "snapshot-count": ("10", "100000000"),
+    "max-learners": ("1", "1000"),  # `apply` adds each member as a learner.
+    "max-backups": ("1", "1000000"),
+    "max-daily-backups": ("1", "36600"),
+    "max-weekly-backups": ("1", "5300"),
     "heartbeat-interval": ("5", "10000"),
     "election-timeout": ("50", "50000"),
     "auth-token-ttl": ("10", "31622400"),
@@ -32,7 +38,13 @@ _RANGES: Final = {
     "warning-apply-duration": ("1ms", "1h"),
 }
 # The flags for which 0 neither selects the default nor turns something off
-_NEVER_ZERO: Final = ("max-txn-ops", "bcrypt-cost", "audit-log-max-bytes", "backup-interval")
+_NEVER_ZERO: Final = (
+    "max-learners",
+    "max-txn-ops",
+    "bcrypt-cost",
+    "audit-log-max-bytes",
+    "backup-interval",
+)
 _HOST: Final = r"[\w.*-]+|\[?[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:.]*\]?"
 _HOSTS: Final = _HOST, "host names or IP addresses, without a scheme or a port"
 _URL: Final = rf"(?i:https?)://({_HOST})(:\d+)?(/\S*)?"
@@ -53,6 +65,7 @@ _FORMS: Final = {
     "AWS_MAX_ATTEMPTS": (r"0*[1-9]\d*", "a positive number"),
 }
 _URL_LISTS: Final = frozenset(flag.environment for flag in FLAGS.values() if flag.kind is Kind.URLS)
+_WILDCARDS: Final = ("", "0.0.0.0", "::")
 _SHELL_EXPANSION: Final = re.compile(r"\$\{\w+\}|\$\(.+\)|\$[A-Z]+_[A-Z_]+")
 
 
@@ -60,6 +73,8 @@ def find_mistake(name: str, text: str) -> str:
     """Return why a variable's value is a mistake, or "". The parser finds invalid syntax."""
     if name == "ETCD_CONFIG_FILE":
         return "that file would replace all settings of the folder; set its values as variables"
+    if name == "ETCD_FORCE_NEW_CLUSTER" and BOOLEANS.get(text.strip().lower()):
+        return "a restart would remove the other members; delete this line"
     # A secret may contain anything, so only a whole value counts.
     if name.startswith(("ETCD_", "AWS_")) and _SHELL_EXPANSION.fullmatch(text):
         return "no shell expands this; use the value itself"
@@ -92,6 +107,12 @@ def find_doubts(variables: Mapping[str, str], settings: Settings) -> Iterator[tu
             yield FLAGS[name].environment, reason
     if reason := _retention_doubt(settings):
         yield "ETCD_AUTO_COMPACTION_RETENTION", reason
+    packages = sorted({"*", *PACKAGES.values()})
+    with suppress(LevelsError):
+        for package in parse_package_levels(settings.text("log-package-levels")):
+            if package not in packages:
+                reason = f"unknown package {package!r}; expected one of {', '.join(packages)}"
+                yield "ETCD_LOG_PACKAGE_LEVELS", reason
     if "initial-advertise-peer-urls" in settings.explicit:
         listed = parse_urls_map(settings.text("initial-cluster")).get(settings.text("name"), ())
         if set(listed).isdisjoint(settings.urls("initial-advertise-peer-urls")):
@@ -104,13 +125,26 @@ def find_doubts(variables: Mapping[str, str], settings: Settings) -> Iterator[tu
         yield "AWS_ACCESS_KEY_ID", "set AWS_SECRET_ACCESS_KEY too"
 
 
+def find_port_conflicts(settings: Settings) -> Iterator[tuple[str, str]]:
+    """Yield both variables wherever a wildcard address and a specific one share a port."""
+    listeners = [
+        (FLAGS[name].environment, *address(url))
+        for name in sorted(settings.explicit)
+        if name.startswith("listen-")
+        for url in settings.urls(name)
+    ]
+    for (name, host, port), (other_name, other_host, other_port) in permutations(listeners, 2):
+        if port and port == other_port and (host in _WILDCARDS) != (other_host in _WILDCARDS):
+            yield name, f"{other_name} also uses port {port}, on {other_host}; choose another port"
+
+
 def _url_mistake(url: str, is_advertised: bool) -> str:
     if is_unix(url):
         return ""
     host, port = address(url)
     if port == 0:
         return "port 0 would change at every start; choose a port"
-    if is_advertised and host in ("", "0.0.0.0", "::"):
+    if is_advertised and host in _WILDCARDS:
         return "others cannot connect to a wildcard address; use an address of the member's machine"
     if re.fullmatch(r"[\d.]+", host):
         try:

@@ -23,10 +23,26 @@ BAD_LOCATIONS = [
     *("bucket", "bucket/prefix", "s3://bucket.s3.amazonaws.com/a", "s3://bucket/$NAME"),
     *("~/backups", "~ann", "$HOME/backups", "/mnt/${HOST}", "mnt/backups", "=/mnt", "“/mnt”"),
     *("/", "/dev/sdb1", "/mnt/a,/mnt/b", "off", "C:\\backups", " /mnt", "/mnt/<name>"),
+    *("/tmp", "/tmp/b", "//var/tmp/b/", "/run/b", "/var/run/b", "/dev/shm/b", "../../tmp/b"),
 ]
 MISTAKES = """\
 ETCD_DATA_DIR=~/data
 ETCD_DATA_DIR=memory
+ETCD_DATA_DIR=memory:
+ETCD_DATA_DIR=/tmp/data
+ETCD_DATA_DIR=/backups/
+ETCD_WAL_DIR=/dev/shm/wal
+ETCD_WAL_DIR=/backups
+ETCD_AUDIT_LOG_OUTPUT=/var/tmp/audit
+ETCD_LOG_OUTPUTS=stderr, /tmp/member.log
+ETCD_FORCE_NEW_CLUSTER=True
+ETCD_LISTEN_METRICS_URLS=http://0.0.0.0:2379
+ETCD_LISTEN_METRICS_URLS=http://[::]:2380
+ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379,https://127.0.0.1:2379
+ETCD_LOG_PACKAGE_LEVELS=rafft=DEBUG
+ETCD_SNAPSHOT_COUNT=1
+ETCD_MAX_LEARNERS=0
+ETCD_MAX_DAILY_BACKUPS=604800
 ETCD_DATA_DIR=var/lib/etcd
 ETCD_DATA_DIR=s3://bucket
 ETCD_WAL_DIR=nas:/wal
@@ -81,6 +97,10 @@ ETCD_BACKUP_DIR=/var/lib/pyetcd/nas:/exports
 ETCD_BACKUP_DIR=/mnt/données/share$
 ETCD_BACKUP_DIR=//mnt/backups
 ETCD_BACKUP_DIR=./backups
+ETCD_BACKUP_DIR=/run/media/usb|ETCD_DATA_DIR=/tmpdisk/data|ETCD_WAL_DIR=/mnt/tmp/wal
+ETCD_FORCE_NEW_CLUSTER=false|ETCD_PROXY=off|ETCD_MAX_BACKUPS=0|ETCD_MAX_DAILY_BACKUPS=365
+ETCD_LOG_PACKAGE_LEVELS=*=warn, raft=DEBUG
+ETCD_LISTEN_METRICS_URLS=http://127.0.0.9:2379
 ETCD_BACKUP_DIR=|ETCD_IF_BACKUPS_EXIST=
 ETCD_BACKUP_DIR=S3://my.bucket/a b/|ETCD_BACKUP_S3_KMS_KEY=arn:aws:kms:eu-west-1:1:key/a-1
 ETCD_DATA_DIR=data/a.etcd|ETCD_WAL_DIR=wal|ETCD_AUDIT_LOG_OUTPUT=audit
@@ -111,6 +131,43 @@ def append(path: Path, line: str) -> None:
 def test_invalid_value_is_refused_by_name(lines: str) -> None:
     with pytest.raises(InitError, match=lines.rpartition("|")[2].partition("=")[0]):
         validate(environment(lines))
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("ETCD_DATA_DIR=memory:", "ETCD_DATA_DIR=/backups", "ETCD_BACKUP_DIR=/tmp/b"),
+        "ETCD_LOG_PACKAGE_LEVELS=security=DEBUG",
+    ],
+)
+def test_value_with_which_a_member_already_runs_causes_only_a_warning(line: str) -> None:
+    variables = environment(line)
+    assert validate(variables, variables.items())[0].startswith(line)
+
+
+def test_new_listener_cannot_take_the_port_of_a_wildcard_address_in_use() -> None:
+    before = environment("ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379")
+    after = before | {"ETCD_LISTEN_METRICS_URLS": "http://localhost:2379"}
+    with pytest.raises(InitError, match="also uses port 2379"):
+        validate(after, before.items(), is_lenient=True)
+
+
+def test_backups_cannot_move_to_the_data_directory_that_is_in_use() -> None:
+    before = environment("ETCD_DATA_DIR=/data")
+    with pytest.raises(InitError, match="same directory"):
+        validate(before | {"ETCD_BACKUP_DIR": "/data"}, before.items())
+
+
+@pytest.mark.slow
+def test_misnamed_file_of_a_member_causes_a_warning_unless_an_editor_left_it(capsys) -> None:
+    assert command.main(["a=db"]) == 0
+    misnamed = ["A.env", "a", "a.env.txt", "b.env"]
+    for name in (*misnamed, "a.env~", "#a.env#", "a.env.bak", ".a.env.swp"):
+        append(SHARED.parent / "members" / name, "ETCD_LOG_LEVEL=debug")
+    assert command.main(["renew"]) == 0
+    warnings = [line for line in capsys.readouterr().out.splitlines() if "has no effect" in line]
+    assert [Path(line.split()[1]).name for line in warnings] == misnamed
+    assert all(line.endswith("shared.env, members/a.env.") for line in warnings)
 
 
 @pytest.mark.parametrize("lines", ORDINARY.splitlines())

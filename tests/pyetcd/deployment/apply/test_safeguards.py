@@ -524,7 +524,9 @@ def test_a_restore_that_cannot_work_stops_no_member(lab: Lab) -> None:
     assert "stop node1" not in result.events
     assert "has S3 support only if" in lab.refuse("--restore s3://bucket")
     lab.set("ETCD_DATA_DIR=memory:", "members/node3.env")
-    assert "cannot restore node3" in lab.refuse("--restore")
+    with pytest.MonkeyPatch.context() as already_in_use:
+        already_in_use.setattr("pyetcd.deployment.overrides.validate", lambda *_: [])
+        assert "cannot restore node3" in lab.refuse("--restore")
     (ADMIN / "members/node3.env").unlink()
     lab.set("ETCD_BACKUP_DIR=s3://bucket", "members/node2.env")
     assert "restore node2" in lab.apply("--restore s3://bucket").events

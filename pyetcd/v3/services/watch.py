@@ -224,12 +224,9 @@ class WatchStream:
 
     def _refuse_user(self, request: WatchCreateRequest, error: V3Error) -> None:
         self._is_admitting = False
-        login, users = self._login, self.service.guard.auth.users
-        # Logging in again cannot help a known user who lacks the permission.
-        is_denied = login is not None and login.user in users and error.code == PERMISSION_DENIED
         if error.code == UNAVAILABLE:
             self._fail(error)  # The client will retry, possibly on another member.
-        elif login is not None and login.is_stale(error) and not is_denied:
+        elif self._login is not None and self._login.is_stale(error):
             self._ask_for_login(error)
         else:
             self._refuse(request, _reason(error))

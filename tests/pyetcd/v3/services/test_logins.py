@@ -178,16 +178,15 @@ def test_login_does_not_outlast_the_watches_of_its_stream(world: Secured):
     assert call.ended == LOG_IN_AGAIN
 
 
-def test_rejected_watch_leaves_those_of_a_certificate_that_predate_auth(world: Secured):
+def test_denied_watch_on_a_stream_that_predates_auth_causes_a_login(world: Secured):
+    """The client may have a password that permits more than its certificate."""
     change(world, {"AuthDisable": api.AuthDisableRequest()})
     call, requests = world.client.open("Watch.Watch", "alice")
     create(requests)
     change(world, {"AuthEnable": api.AuthEnableRequest()})
     create(requests, b"forbidden")
     world.cluster.run(0.1)
-    put(world)
-    _, rejected, changed = call.take()
-    assert (rejected.canceled, len(changed.events), call.ended) == (True, 1, None)
+    assert call.ended == (LOG_IN_AGAIN[0], PERMISSION_REFUSED[1])
 
 
 @pytest.mark.parametrize("is_requested", [False, True])

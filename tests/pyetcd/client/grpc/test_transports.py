@@ -16,6 +16,7 @@ from pyetcd.client import Refused, Unavailable
 from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.exchange import BlockingTransport
+from pyetcd.client.grpc.protocol import Call, GrpcConnection
 from pyetcd.client.transport import CONTINUE_SECONDS, Address
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import keep_alive
@@ -229,6 +230,26 @@ def requests_of(peer: Peer) -> dict[int, bytes]:
         for event in peer.events
         if isinstance(event, events.DataReceived) and event.stream_id in peer.headers
     }
+
+
+@virtual
+async def test_write_is_withheld_and_repeated_if_a_proxy_declines_its_headers(
+    server: Server, connect: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server.handle_probe = respond_with(*GRPC, ("grpc-status", "0"), ("server", "nginx"))
+    start = GrpcConnection.start
+
+    def decline_second_write(connection: GrpcConnection, call: Call) -> None:
+        start(connection, call)
+        if len(server.calls) == len(server.peers) == 1:
+            go_away(server.peers[0], int.from_bytes(call.id))
+            server.peers[0].is_hung = True
+
+    async with connect(URL, OTHER_URL) as gateway:
+        await put(gateway)
+        monkeypatch.setattr(GrpcConnection, "start", decline_second_write)
+        assert await put(gateway) == FIELDS
+    assert [len(peer.headers) for peer in server.peers] == [2, 1]
 
 
 @pytest.mark.parametrize("claim", ["REFUSED_STREAM", "UNAVAILABLE", "502", "503"])

@@ -52,7 +52,7 @@ def closed(endpoint: str) -> str:
     if endpoint.startswith("https:"):
         advice = "it has stopped, or requires a client certificate that is valid and not revoked"
     else:
-        advice = "it has stopped, or speaks TLS and needs https://"
+        advice = "it has stopped, speaks TLS and needs https://, or is a proxy for HTTP/2 only"
     return f"{endpoint} closed the connection without a response; {advice}"
 
 

@@ -25,7 +25,7 @@ def certificate_metrics(*ports: Certificates) -> Iterator[Metric]:
         )
         yield gauges(
             "pyetcd_crl_file_unusable",
-            "1 if the CRL file is unreadable or outdated, so that an earlier one still applies.",
+            "1 if the CRL file is unreadable, incomplete or outdated. Earlier revocations apply.",
             ("port",),
             [((port,), int(bool(revoked.problem))) for port, revoked in lists],
         )

@@ -73,7 +73,7 @@ class Report:
     # A summary of each port's revoked certificates; "" from release 1.4 and earlier
     client_crl: str = ""
     peer_crl: str = ""
-    # The ports ("client" or "peer") whose CRL file is unreadable or outdated
+    # The ports ("client" or "peer") whose CRL file is unreadable, incomplete or outdated
     unusable_crls: list[str] = field(default_factory=list)
     # An interval of 0 means that this kind of backup is disabled.
     backup_interval: float = 0.0

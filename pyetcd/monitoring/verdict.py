@@ -433,10 +433,10 @@ def _crl_issues(members: Sequence[Observed]) -> Iterator[Issue]:
                 names.setdefault(summary, []).append(name)
             if port in report.unusable_crls:
                 text = (
-                    f"The --{port}-crl-file of {name} is unreadable or outdated, so an earlier list"
-                    " still applies."
+                    f"The --{port}-crl-file of {name} is unreadable, incomplete or outdated, so"
+                    " earlier revocations still apply."
                 )
-                remedy = "Install the current CRL; the member's log gives the reason."
+                remedy = "Install the current, complete CRL; the member's log gives the reason."
                 yield Issue(WARNING, "crl_unusable", text, remedy, name)
         if len(names) > 1:
             listed = "; ".join(f"{crl} on {', '.join(labels)}" for crl, labels in names.items())

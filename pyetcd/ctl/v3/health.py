@@ -53,8 +53,8 @@ def _best_verdict(settings: Settings) -> dict[str, Any]:
         return max(verdicts, key=_credibility)
     reasons = (
         path_hint(url)
-        or f"{url} serves no health report; for etcd and pyetcd 1.1, use"
-        " pyetcdctl endpoint health --cluster"
+        or f"{url} serves no health report; for etcd, pyetcd 1.1 or a proxy that forwards only"
+        " /v3/, use pyetcdctl endpoint health --cluster"
         if isinstance(error, NotEtcd)
         else describe(error)
         for url, error in errors.items()

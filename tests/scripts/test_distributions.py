@@ -1,5 +1,6 @@
 """Each distribution works outside the checkout, with only the dependencies that it declares."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -61,6 +62,11 @@ OPTIONAL = {
     "pyetcd.pytest_plugin": "No module named 'pytest'",
 }
 
+# The client's distribution has all of `base`, but not the libraries that only these modules need.
+SERVER_ONLY = re.compile(
+    r"pyetcd\.base\.(passwords|pyinstaller\.hook-pyetcd|certificates\.(?!clients|files|pem)\w+)"
+)
+
 
 @pytest.fixture(scope="module")
 def server_wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
@@ -91,7 +97,8 @@ def test_server_works_alone(tmp_path: Path, server_wheel: Path) -> None:
 def test_client_works_alone(tmp_path: Path) -> None:
     wheel = make_wheel(ROOT / "pyetcd" / "client", tmp_path / "wheel")
     environment = Environment(tmp_path / "environment", wheel)
-    assert import_errors(environment, "pyetcd-client", "pyetcd.client.v3.lease") == {}
+    errors = import_errors(environment, "pyetcd-client", "pyetcd.client.v3.lease")
+    assert {module for module in errors if not SERVER_ONLY.fullmatch(module)} == set()
     with Server(tls=True) as etcd:
         assert environment.run("python", "-c", CLIENT_PROGRAM, etcd.url, etcd.ca_file) == "b'v'\n"
 

@@ -399,7 +399,12 @@ def _make_directories(files: Files, path: Path) -> None:
     """Create a directory and its missing parents durably."""
     if not files.is_directory(path):
         _make_directories(files, path.parent)
-        files.make_directory(path)
+        try:
+            files.make_directory(path)
+        except FileExistsError:
+            # Members that start together can share a parent directory.
+            if not files.is_directory(path):
+                raise
     elif not files.may_be_new(path):
         return
     # Sync the parent even if `path` already existed, in case its creator was killed before syncing.

@@ -22,6 +22,7 @@ from raft.storage.disk import (
     StorageConfig,
     bootstrap,
 )
+from raft.storage.filesystem import DiskFiles
 from raft.storage.inspection import (
     inspect_storage,
     is_locked_by_killed_process,
@@ -551,3 +552,21 @@ def test_bootstrapped_cluster_starts_with_its_voters(tmp_path: Path) -> None:
     (entry,) = recovered.entries
     assert (entry.index, entry.term, entry.kind) == (1, 1, CONFIG)
     assert decode_change(entry.data) == ConfigChange((Change(ADD_VOTER, 1), Change(ADD_VOTER, 2)))
+
+
+def test_another_server_may_create_the_shared_parent_first(tmp_path: Path) -> None:
+    class Overtaken(DiskFiles):
+        def make_directory(self, path: Path) -> None:
+            if path.name == "shared":
+                path.mkdir()
+            super().make_directory(path)
+
+    config = StorageConfig(tmp_path / "shared" / "first")
+    DiskStorage.create(config, b"first", Overtaken()).close()
+    assert inspect_storage(config).recovered.metadata == b"first"
+
+
+def test_file_in_place_of_a_directory_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    with pytest.raises((FileExistsError, NotADirectoryError)):
+        DiskStorage.create(StorageConfig(tmp_path / "file" / "first"), b"")

@@ -293,6 +293,19 @@ def test_lost_changes_of_an_earlier_backup_do_not_pass_for_expired(
 
 
 @pytest.mark.slow
+def test_damaged_changes_of_an_earlier_backup_do_not_pass_for_expired(
+    with_daily_backup: Storage,
+) -> None:
+    storage = with_daily_backup.copy("copy")
+    *_, earlier, _, _ = storage.backups
+    damaged = next(name for name in storage.changes if name.startswith(earlier.name.folder))
+    flip(storage, damaged)
+    restored = storage.restore(start=earlier.name.file)
+    assert damaged in restored.problems[0]
+    assert restored.warnings == []
+
+
+@pytest.mark.slow
 def test_falling_back_to_a_daily_backup_counts_as_data_loss(with_daily_backup: Storage) -> None:
     storage = with_daily_backup.copy("copy")
     daily, *recent = storage.backups

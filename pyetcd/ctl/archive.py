@@ -90,6 +90,11 @@ def parse_sources(
     """
     sources = sorted(map(parse_source, texts), key=str)
     is_mixed = any(map(_is_one_backup, sources)) and not (is_move and _data_directories(sources))
+    if is_move and is_mixed and len(sources) > 1:
+        raise bad_arguments(
+            f"cannot combine these sources: {', '.join(map(str, sources))}",
+            "pass one snapshot file, or only data directories, or only --backup-dir locations",
+        )
     if not sources or (len(sources) > 1 and is_mixed):
         raise bad_arguments(
             f"snapshot {command} requires exactly one argument",
@@ -169,17 +174,18 @@ def read_source(
             reject_parent(open_location(each))
         raise unproven(f"there are no backups in {', '.join(map(str, sources))}")
     complete = None
-    directories = _data_directories(sources) if needs_proof and not (at or goal.start) else []
-    if directories and not full_backups(source):
-        complete = choose_directory(directories)
-        source = complete or source
-    elif is_file(source):
+    directories = _data_directories(sources) if needs_proof or others else []
+    if is_file(source) or (directories and not full_backups(source)):
         if at or goal.start:
-            flag = "--at" if at else "--from"
+            flag, kind = "--at" if at else "--from", "data directory" if directories else "file"
             raise bad_arguments(
-                f"{flag} chooses a backup in a directory, and {source} is a file",
+                f"{flag} chooses a backup in a directory, and {source} is a {kind}",
                 f"omit {flag}",
             )
+        complete = choose_directory(directories)
+        source = complete or source
+        if others:
+            click.echo(f"restoring {source}, which has the old cluster's last write")
     elif others or at or goal.start or isinstance(source, S3Url) or full_backups(source):
         with progress("reading") as reading:
             goal = goal._replace(progress=reading)
@@ -269,7 +275,7 @@ def _read_locations(
     goal = goal._replace(moment=moment if at else math.inf)
     is_repeated = goal.last_index is not None
     restored = read_same(listed, goal, is_expected) if is_repeated else read_best(listed, goal)
-    stopped_at = check_backups(listed, restored) if needs_proof else None
+    proof = check_backups(listed, restored) if needs_proof else None
     name, later = restored.backup.name, restored.next_backup
     age = _duration(moment - name.time)
     text = f"restoring {restored.location}/{name.file}, which was saved {age}"
@@ -282,13 +288,8 @@ def _read_locations(
         f" {restored.entries}",
         err=True,
     )
-    if stopped_at is not None:
-        click.echo(
-            f"the backups have every write up to the old cluster's stop at"
-            f" {show_moment(stopped_at)}; if it has run again since then, delete the result, and"
-            " pass the old members' data directories instead",
-            err=True,
-        )
+    if proof is not None:
+        click.echo(proof, err=True)
     elif len(sources) == 1 and not is_repeated:
         click.echo(PASS_ALL_LOCATIONS, err=True)
     for problem in restored.problems:
@@ -304,7 +305,7 @@ def _read_locations(
         listed,
         (*flags, "--from", name.file),
         name.file,
-        stopped_at is not None,
+        proof is not None,
     )
 
 

@@ -1,6 +1,7 @@
 """Records in a backup location whether each member is running, or where its log ended.
 
-A marker is an empty file in `markers`, so that it can usually be saved even on a full disk:
+A marker is a file in `markers` that holds the path of the member's data directory. The rest is in
+its name, so that it can usually be saved even on a full disk, where it is left empty:
 
     CLUSTER-MEMBER-TIME.running
     CLUSTER-MEMBER-TIME-LASTWRITE-LASTINDEX.stopped
@@ -9,14 +10,19 @@ Only a member's latest marker counts, because a copy of the location may retain 
 that has crashed therefore counts as running. Releases up to 1.5 neither read nor write markers.
 """
 
+import errno
+import os
 import re
+from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from pyetcd.backup.archive.catalog import list_files
 from pyetcd.backup.archive.changes import sets_clock
 from pyetcd.backup.archive.location import Location, write_file
 from pyetcd.server.server import MemberServer
+from raft import Entry
 
 _FOLDER: Final = "markers"
 _NAME: Final = re.compile(
@@ -24,6 +30,7 @@ _NAME: Final = re.compile(
     re.ASCII,
 )
 _EVERYTHING: Final = 1 << 60
+_MAX_PATH_BYTES: Final = 4096
 
 
 class Stop(NamedTuple):
@@ -38,9 +45,14 @@ class Stop(NamedTuple):
         log = server.node.core.log
         applied = max(server.applier.raft_index, log.base.index)
         pending = log.slice(applied + 1, _EVERYTHING) if applied < log.last_index else []
+        return Stop.after(applied, pending)
+
+    @staticmethod
+    def after(index: int, entries: Sequence[Entry]) -> "Stop":
+        """Return the end of a log in which `entries` follow `index`."""
         # When members stop together, an election often leaves a new leader's first entries behind.
-        writes = (entry.index for entry in pending if entry.data and not sets_clock(entry))
-        return Stop(max(writes, default=applied), log.last_index)
+        writes = (entry.index for entry in entries if entry.data and not sets_clock(entry))
+        return Stop(max(writes, default=index), index + len(entries))
 
 
 class Marker(NamedTuple):
@@ -72,15 +84,30 @@ def list_markers(location: Location) -> list[Marker]:
     ]
 
 
-def save_marker(location: Location, marker: Marker) -> bool:
+def read_directory(location: Location, marker: Marker) -> Path | None:
+    """Return the data directory that a marker names, if any."""
+    try:
+        text = os.fsdecode(location.read(marker.file, 0, _MAX_PATH_BYTES))
+    except OSError:
+        return None
+    return Path(text) if text.startswith("/") and text.isprintable() else None
+
+
+def save_marker(location: Location, marker: Marker, directory: Path | None) -> bool:
     """Replace a member's marker, and return whether it was saved. Raises BackupError or OSError."""
     if not list_files(location):
         return False  # A restore skips a location without backups only if it is empty.
     markers = list_markers(location)
     time = max([marker.time, *(other.time + 1 for other in markers)])
-    is_saved = False
+    file, is_saved = marker._replace(time=time).file, False
     try:
-        write_file(location.upload(marker._replace(time=time).file, 0, 0), [])
+        try:
+            content = [os.fsencode(directory.absolute())] if directory else []
+            write_file(location.upload(file, 0, 0), content)
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise
+            write_file(location.upload(file, 0, 0), [])
         is_saved = True
     finally:
         for old in markers:

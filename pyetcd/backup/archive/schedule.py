@@ -103,6 +103,7 @@ class ScheduledBackups:
         self._config = config
         self._server = server
         self._state = state
+        self._data_dir = storage.directory if storage else None
         writer = f"{server.cluster_id:x}-{server.member_id:x}"
         self._location = location or open_location(
             config.directory, writer, backoff=False, encryption=config.encryption
@@ -172,6 +173,8 @@ class ScheduledBackups:
             )
 
     def metrics(self) -> Iterator[Metric]:
+        shortage = self._space.shortage
+        is_paused = self._failures.lacks_space or self._shipper.failures.lacks_space
         yield gauge(
             "pyetcd_backup_last_success_timestamp_seconds",
             "Time of the newest full backup in --backup-dir, in seconds since 1970; 0 without any.",
@@ -200,17 +203,17 @@ class ScheduledBackups:
         yield gauge(
             "pyetcd_backup_shortened_to_timestamp_seconds",
             "Start of the restorable period if a lack of space has shortened it; otherwise 0.",
-            self._space.shortage.shortened_to,
+            shortage.shortened_to,
         )
         yield gauge(
             "pyetcd_backup_space_low",
-            "1 if the backups take disk space that the member's data may need later.",
-            int(self._space.shortage.is_over_budget),
+            "1 if backups are paused, deleted early, or take space that the data may need later.",
+            int(is_paused or shortage.is_over_budget or bool(shortage.shortened_to)),
         )
         yield gauge(
             "pyetcd_backup_paused",
             "1 if --backup-dir has no space for the next full backup or the next changes.",
-            int(self._failures.lacks_space or self._shipper.failures.lacks_space),
+            int(is_paused),
         )
         if self._config.changes_seconds:
             yield gauge(
@@ -267,7 +270,7 @@ class ScheduledBackups:
 
     async def _mark(self, stop: Stop | None) -> bool:
         marker = Marker(int(self._now()), self._server.cluster_id, self._server.member_id, stop)
-        return await self._worker.run(partial(save_marker, self._location, marker))
+        return await self._worker.run(partial(save_marker, self._location, marker, self._data_dir))
 
     async def _check_ambiguity(self) -> None:
         now = asyncio.get_running_loop().time()

@@ -2,15 +2,20 @@
 
 import asyncio
 import errno
+import re
 import shutil
+import subprocess
 from collections.abc import Iterator
+from contextlib import nullcontext
+from importlib.resources import files
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 
-from pyetcd.backup.archive import schedule
+from pyetcd.backup import move
+from pyetcd.backup.archive import directory, schedule
 from pyetcd.backup.archive.directory import Directory
 from pyetcd.backup.archive.full_backup import capture_backup
 from pyetcd.backup.forecast import UNCHECKED_MOVE
@@ -29,6 +34,7 @@ from tests.support.virtual_time import virtual
 pytestmark = pytest.mark.slow
 
 UNPROVEN = "cannot prove that"
+CAVEAT = "if it has run again since then"
 
 
 @pytest.fixture(autouse=True)
@@ -46,6 +52,8 @@ class Site(BackedUpSite):
             for machine in self.machines
         }
         self.keys: set[bytes] = set()
+        # Whether the restore runs on the machine that has the members' data directories
+        self.is_local = False
 
     @property
     def followers(self) -> list[Machine]:
@@ -68,7 +76,9 @@ class Site(BackedUpSite):
     def try_move(self, *sources: object) -> Outcome:
         shutil.rmtree(self.target, ignore_errors=True)
         flags = "--bump-revision=0", "--data-dir", self.target
-        return self.ctl("snapshot", "restore", *sources or self.locations.values(), *flags)
+        elsewhere = patch.object(move, "read_directory", return_value=self.target / "missing")
+        with nullcontext() if self.is_local else elsewhere:
+            return self.ctl("snapshot", "restore", *sources or self.locations.values(), *flags)
 
     def assert_moves(self, *sources: object, warning: str = "") -> None:
         status, _, errors = self.try_move(*sources)
@@ -87,6 +97,10 @@ class Site(BackedUpSite):
 
 def full_disk() -> patch:
     return patch("shutil.disk_usage", return_value=shutil.disk_usage("/")._replace(free=0))
+
+
+def sed(script: str, text: str) -> str:
+    return subprocess.check_output(["sed", script], input=text, text=True)
 
 
 def earlier_release() -> patch:
@@ -157,15 +171,18 @@ async def test_member_that_stopped_early_proves_nothing(tmp_path: Path) -> None:
         await asyncio.sleep(1)
         site.assert_refuses("is still running")
         assert "still running" in site.try_move(leader.directory).err
-        site.assert_refuses("a quorum", early.directory, leader.directory)
+        site.assert_refuses(f"{leader.directory} is still", early.directory, leader.directory)
         await stop(late)
         await stop(leader)
         site.assert_refuses("has not recorded its last stop", site.locations[early])
-        site.assert_moves(site.locations[early], site.locations[late])
+        site.assert_refuses("has not recorded", site.locations[early], site.locations[late])
+        site.assert_moves()
         assert "Warning: cannot prove" in site.try_move(early.directory).err
         site.assert_moves(early.directory, late.directory)
         twin = shutil.copytree(early.directory, tmp_path / "twin")
-        site.assert_refuses("a quorum", early.directory, twin)
+        site.assert_refuses(f"{twin} belongs to the same member", early.directory, twin)
+        shutil.rmtree(twin / "member" / "wal")
+        site.assert_refuses(f"{twin} is not an intact", early.directory, twin)
 
 
 @pytest.mark.parametrize("killed", [1, 2])
@@ -261,3 +278,112 @@ async def test_stops_before_a_rollback_do_not_count_towards_the_quorum(tmp_path:
             await site.run()
         await stop(site.followers[0])
         site.assert_refuses("has not recorded its last stop")
+
+
+@virtual
+async def test_stop_of_one_member_before_its_rollback_does_not_count(tmp_path: Path) -> None:
+    async with Site(tmp_path, 3) as site:
+        await site.run()
+        leader, (rolled_back, stopped) = site.leader, site.followers
+        await stop(rolled_back)
+        with earlier_release():
+            rolled_back.start()
+            await site.write()
+            await asyncio.sleep(6)
+        await stop(stopped)
+        with full_disk():
+            await site.write()
+            await leader.kill()
+            await rolled_back.kill()
+        site.assert_refuses(f"{rolled_back.name} has not recorded its last stop")
+
+
+@virtual
+async def test_data_directories_reveal_a_run_that_left_no_trace_in_the_backups(
+    tmp_path: Path,
+) -> None:
+    async with Site(tmp_path, 3) as site:
+        site.is_local = True
+        await site.run()
+        await asyncio.gather(*map(stop, site.machines))
+        directories = [machine.directory for machine in site.machines]
+        with earlier_release(), full_disk():
+            await site.run()
+            site.assert_refuses(f"the member in {directories[0]} is still running")
+            await asyncio.gather(*map(stop, site.machines))
+        site.assert_refuses(f"{directories[0]} has log entry")
+        site.assert_refuses(f"including {' '.join(map(str, directories))};")
+        await site.run()
+        await asyncio.gather(*map(stop, site.machines))
+        site.assert_moves()
+
+
+@virtual
+async def test_caveat_remains_unless_the_directories_of_a_quorum_are_checked(
+    tmp_path: Path,
+) -> None:
+    async with Site(tmp_path, 3) as site:
+        site.is_local = True
+        await site.run()
+        await asyncio.gather(*map(stop, site.machines))
+        first, second, third = (machine.directory for machine in site.machines)
+        shutil.rmtree(first)
+        assert "data directories confirm" in site.try_move().err
+        shutil.rmtree(second)
+        shutil.copytree(third, second)
+        assert CAVEAT in site.try_move().err
+        site.assert_moves()
+
+
+@virtual
+async def test_data_directories_vouch_for_members_that_were_rolled_back(tmp_path: Path) -> None:
+    async with Site(tmp_path, 3) as site:
+        site.is_local = True
+        await site.run()
+        await asyncio.gather(*map(stop, site.machines))
+        with earlier_release():
+            await site.run()
+            await asyncio.gather(*map(stop, site.machines))
+        site.assert_moves()
+
+
+@virtual
+async def test_stop_is_recorded_without_the_directory_if_no_byte_fits(tmp_path: Path) -> None:
+    async with Site(tmp_path, 1) as site:
+        site.is_local = True
+        await site.run()
+        with patch.object(directory._Upload, "write", side_effect=OSError(errno.ENOSPC, "Full")):
+            await stop(*site.machines)
+        assert CAVEAT in site.try_move().err
+
+
+@virtual
+async def test_several_data_directories_work_with_the_other_arguments(tmp_path: Path) -> None:
+    async with Site(tmp_path, 3) as site:
+        await site.run()
+        behind, *others = [*site.followers, site.leader]
+        await stop(behind)
+        await site.write()
+        await asyncio.gather(*map(stop, others))
+        sources = behind.directory, others[0].directory
+        cluster = "--initial-cluster=a=http://127.0.0.1:1,b=http://127.0.0.1:2"
+        status, output, errors = site.try_move(*sources, cluster, "--name=a")
+        assert status == 0
+        assert f"restoring {others[0].directory}," in output
+        same_as = re.findall(r"--same-as (\S+)", errors)[0]
+        assert site.try_move(*sources, cluster, "--name=b", "--same-as", same_as).status == 0
+        assert "is a data directory" in site.try_move(*sources, "--at=1s ago").err
+        assert "only data directories" in site.try_move(behind.directory, site.location).err
+
+
+@virtual
+async def test_apply_omits_the_doubts_about_a_directory_that_it_has_checked(tmp_path: Path) -> None:
+    steps = files("pyetcd.deployment.apply").joinpath("steps.sh").read_text()
+    (script,) = re.findall(r"is_complete.* sed -i '(.*)' notes", steps)
+    async with Site(tmp_path, 3) as site:
+        await site.run()
+        await asyncio.gather(*map(stop, site.machines))
+        doubtful = site.try_move(site.machines[0].directory).err
+        proven = site.try_move(*(machine.directory for machine in site.machines)).err
+    assert doubtful != proven
+    assert sed(script, doubtful) == proven

@@ -114,6 +114,7 @@ def test_newest_changes_win_when_one_interval_exceeds_the_volume(
         assert volume.least_free > MB
     else:
         assert volume.used > 2.5 * MB
+        assert any(volume.cluster.metric(each, "space_low") for each in volume.cluster.running())
 
 
 @pytest.mark.parametrize("has_data", [True, False])

@@ -56,6 +56,7 @@ def validate(
         report(name, describe(name, reason))
     for name, reason in (*paths.find_doubts(variables), *values.find_doubts(variables, settings)):
         report(name, describe(name, reason), may_warn=True)
+    warnings += [describe(name, reason) for name, reason in paths.find_temporary(variables)]
     return warnings + [note.text for note in config.notes if note.level >= logging.WARNING]
 
 

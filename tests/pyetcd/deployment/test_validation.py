@@ -23,18 +23,13 @@ BAD_LOCATIONS = [
     *("bucket", "bucket/prefix", "s3://bucket.s3.amazonaws.com/a", "s3://bucket/$NAME"),
     *("~/backups", "~ann", "$HOME/backups", "/mnt/${HOST}", "mnt/backups", "=/mnt", "“/mnt”"),
     *("/", "/dev/sdb1", "/mnt/a,/mnt/b", "off", "C:\\backups", " /mnt", "/mnt/<name>"),
-    *("/tmp", "/tmp/b", "//var/tmp/b/", "/run/b", "/var/run/b", "/dev/shm/b", "../../tmp/b"),
 ]
 MISTAKES = """\
 ETCD_DATA_DIR=~/data
 ETCD_DATA_DIR=memory
 ETCD_DATA_DIR=memory:
-ETCD_DATA_DIR=/tmp/data
 ETCD_DATA_DIR=/backups/
-ETCD_WAL_DIR=/dev/shm/wal
 ETCD_WAL_DIR=/backups
-ETCD_AUDIT_LOG_OUTPUT=/var/tmp/audit
-ETCD_LOG_OUTPUTS=stderr, /tmp/member.log
 ETCD_FORCE_NEW_CLUSTER=True
 ETCD_LISTEN_METRICS_URLS=http://0.0.0.0:2379
 ETCD_LISTEN_METRICS_URLS=http://[::]:2380
@@ -136,7 +131,7 @@ def test_invalid_value_is_refused_by_name(lines: str) -> None:
 @pytest.mark.parametrize(
     "line",
     [
-        *("ETCD_DATA_DIR=memory:", "ETCD_DATA_DIR=/backups", "ETCD_BACKUP_DIR=/tmp/b"),
+        *("ETCD_DATA_DIR=memory:", "ETCD_DATA_DIR=/backups"),
         "ETCD_LOG_PACKAGE_LEVELS=security=DEBUG",
     ],
 )
@@ -173,6 +168,19 @@ def test_misnamed_file_of_a_member_causes_a_warning_unless_an_editor_left_it(cap
 @pytest.mark.parametrize("lines", ORDINARY.splitlines())
 def test_ordinary_value_is_accepted_without_a_warning(lines: str) -> None:
     assert validate(environment(lines)) == []
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(f"ETCD_BACKUP_DIR={path}" for path in ("/tmp", "//var/tmp/b/", "/run/b", "/dev/shm/b")),
+        *("ETCD_DATA_DIR=/tmp/data", "ETCD_WAL_DIR=/dev/shm/wal"),
+        *("ETCD_AUDIT_LOG_OUTPUT=/var/tmp/audit", "ETCD_LOG_OUTPUTS=stderr, /tmp/member.log"),
+    ],
+)
+def test_temporary_directory_is_accepted_for_trials_with_a_warning(line: str) -> None:
+    (warning,) = validate(environment(line))
+    assert warning.startswith(f"{line}: a restart deletes this directory")
 
 
 def test_default_of_every_flag_is_accepted() -> None:

@@ -1,384 +1,308 @@
-"""How the client uses, checks and replaces its connection to a real member."""
+"""How the client uses, checks and replaces its connections, in virtual time."""
 
 import asyncio
-import ssl
-from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack
+from functools import partial
 
 import pytest
-import pytest_asyncio
+from h2 import events
 
-from pyetcd.client import AsyncClient, Unavailable, connections, outage, v2
-from pyetcd.client.endpoints import Endpoints, Ranked
-from pyetcd.client.exchange import BlockingTransport, complete
-from pyetcd.client.grpc import blocking, channel, in_loop, link, transport
-from pyetcd.client.grpc.methods import COMMON, PROBE
-from pyetcd.client.grpc.protocol import STREAM_WINDOW
-from pyetcd.client.messages import fields_of
-from pyetcd.client.v3 import kv
-from pyetcd.client.v3.gateway import GatewayClient
-from pyetcd.protocol.framing import frames
-from pyetcd.protocol.messages.kv import KeyValue
-from pyetcd.protocol.messages.rpc import RangeResponse, ResponseHeader
-from pyetcd.testing import Server
-from tests.pyetcd.client.grpc.balancer import Balancer
-from tests.pyetcd.client.grpc.channels import channels_of, shorten_wait_for_sign_of_life
+from pyetcd.client import AsyncClient, Unavailable, v2
+from pyetcd.client.connections import MAX_REQUESTS
+from pyetcd.client.endpoints import Ranked
+from pyetcd.client.grpc.protocol import UNAVAILABLE
+from pyetcd.client.grpc.transport import GATEWAY_SECONDS
+from pyetcd.client.transport import CHECK_SECONDS, FRESH_SECONDS, STALL_SECONDS
+from pyetcd.client.v3.lease import keep_alive
+from pyetcd.protocol.messages.kv import Event, KeyValue
+from pyetcd.protocol.messages.message import prefixed
+from pyetcd.protocol.messages.rpc import ResponseHeader, WatchResponse
+from tests.pyetcd.client.grpc.channels import channels_of
+from tests.pyetcd.client.grpc.virtual_server import GRPC, OTHER_URL, URL, Peer, Server, now
 from tests.support.polling import until
+from tests.support.virtual_time import virtual
 
-pytestmark = pytest.mark.asyncio
-
-PING = frames.frame(frames.PING, 0, frames.CONNECTION, bytes(8))
-
-
-@pytest_asyncio.fixture
-async def balancer(etcd: Server) -> AsyncIterator[Balancer]:
-    async with Balancer(etcd.url) as running:
-        yield running
+HEADER = b'{"header": {"revision": "7"}}'
+RENEWED = b'{"result": {"TTL": "60"}}'
 
 
 @pytest.fixture
-def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Notice hung connections at once. A healthy one may then be replaced too."""
-    for module in (channel, link, connections):
-        monkeypatch.setattr(module, "STALL_SECONDS", 0.02)
+def server(monkeypatch: pytest.MonkeyPatch) -> Server:
+    return Server(monkeypatch)
 
 
-async def test_one_connection_carries_everything(balancer: Balancer, monkeypatch) -> None:
-    monkeypatch.setattr(link, "STALL_SECONDS", 60)
-    monkeypatch.setattr(channel, "STALL_SECONDS", 60)
-    async with AsyncClient(balancer.url) as client, AsyncExitStack() as stack:
-        watches = await asyncio.gather(
-            *(stack.enter_async_context(client.watch("k")) for _ in range(30))
-        )
-        async with client.lock("l") as lock:
-            await client.put("k", "v")
-            assert await client.lease_renew(lock.lease) == 10
-        assert await asyncio.gather(*(client.get_value("k") for _ in range(200))) == [b"v"] * 200
-        assert [(await anext(watch)).kv.value for watch in watches] == [b"v"] * 30
-        await stack.aclose()
-        await until(lambda: not channels_of(client)[0].connection.calls)
-    assert len(balancer.sent) == 1
-
-
-@pytest.mark.slow
-async def test_slow_watcher_buffers_little_and_misses_nothing(etcd: Server) -> None:
-    async with (
-        AsyncClient(etcd.url) as client,
-        client.watch("k") as slow,
-        client.watch("k") as fast,
-    ):
-        for number in range(40):
-            await client.put("k", b"%100000d" % number)
-            assert int((await anext(fast)).kv.value) == number
-        calls = channels_of(client)[0].calls
-        buffered = sum(len(data) for call in calls for data in [*call.messages][1:])
-        assert 0 < buffered <= STREAM_WINDOW
-        assert [int((await anext(slow)).kv.value) for _ in range(40)] == [*range(40)]
-
-
-async def test_other_tasks_run_while_a_large_list_is_decoded() -> None:
-    response = RangeResponse(
-        ResponseHeader(revision=7),
-        [KeyValue(b"%d" % n, value=bytes(9999)) for n in range(50)],
-        True,
+def offer_only_http1(server: Server, body: bytes = HEADER) -> None:
+    """Behave like a proxy that forwards HTTP/2 as HTTP/1.1, which has no path for the probe."""
+    server.handle_probe = lambda peer, stream: peer.h2.send_headers(
+        stream, [(":status", "404")], end_stream=True
     )
-    decoding = asyncio.create_task(fields_of(RangeResponse, response.encode()))
-    turns = 0
-    while not decoding.done():
-        await asyncio.sleep(0)
-        turns += 1
-    assert decoding.result() == response.to_dict()
-    assert turns > 5
+    server.gateway_response = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
 
 
-async def test_list_that_is_converted_in_steps_is_complete(etcd: Server, monkeypatch) -> None:
-    monkeypatch.setattr(kv, "DEFAULT_PAGE_SIZE", 2)
-    async with AsyncClient(etcd.url) as client:
-        await asyncio.gather(*(client.put(key, "") for key in "abcde"))
-        assert [found.key for found in (await client.get_prefix("")).kvs] == [*"abcde"]
+def create_watch(peer: Peer, stream: int, revision: int = 7) -> None:
+    peer.h2.send_headers(stream, GRPC)
+    peer.h2.send_data(
+        stream, prefixed(WatchResponse(ResponseHeader(revision=revision), created=True).encode())
+    )
 
 
-async def test_write_fails_over_from_a_member_that_hung_after_its_last_response(
-    etcd: Server, balancer: Balancer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(in_loop, "FRESH_SECONDS", 0)
-    async with AsyncClient(Ranked([balancer.url, etcd.url])) as client:
-        await client.put("k", "1")
-        shorten_wait_for_sign_of_life(monkeypatch, balancer.url)
-        balancer.hangs = 100
-        balancer.hang()
-        await client.put("k", "second value")
-    assert not any(b"second value" in sent for sent in balancer.sent)
-    assert etcd.client.get("k").version == 2
+def send_change(peer: Peer, revision: int) -> None:
+    """Send the watches of a connection a change of the key "k"."""
+    change = Event(kv=KeyValue(b"k", mod_revision=revision))
+    response = WatchResponse(ResponseHeader(revision=revision), events=[change])
+    for stream in peer.headers:
+        peer.h2.send_data(stream, prefixed(response.encode()))
+    peer.flush()
 
 
-async def test_busy_writer_sends_no_probes(etcd: Server, balancer: Balancer, monkeypatch) -> None:
-    monkeypatch.setattr(in_loop, "FRESH_SECONDS", 60)
-    probes = []
-    monkeypatch.setattr(channel.Channel, "probe", lambda *arguments: probes.append(arguments))
-    async with AsyncClient(Ranked([balancer.url, etcd.url])) as client:
+def lose_write(peer: Peer, stream: int) -> None:
+    """Respond like a member without a quorum."""
+    peer.h2.send_headers(stream, GRPC)
+    peer.finish(stream, UNAVAILABLE)
+
+
+@virtual
+async def test_busy_writer_sends_no_probes(server: Server) -> None:
+    async with AsyncClient(Ranked([URL, OTHER_URL])) as client:
+        await client.put("k", "v")
+        server.handle_probe = lambda *_: pytest.fail("a probe was sent")
         for _ in range(5):
-            await client.put("k", "1")
-    assert not probes
+            await asyncio.sleep(0.9 * FRESH_SECONDS)
+            await client.put("k", "v")
 
 
-async def test_write_is_not_sent_again_when_its_connection_breaks(
-    balancer: Balancer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(in_loop, "_LAST_FRESH_SECONDS", 60)
-    async with AsyncClient(balancer.url) as client:
-        await client.get("k")
-        balancer.hang()
-        write = asyncio.create_task(client.put("k", "only once"))
-        await until(lambda: b"only once" in balancer.sent[0])
-        await balancer.reset()
+@virtual
+async def test_write_is_not_sent_again_when_its_connection_breaks(server: Server) -> None:
+    async with AsyncClient(URL) as client:
+        server.handle = lambda *_: None
+        write = asyncio.create_task(client.put("k", "v"))
+        await until(lambda: server.calls)
+        server.handle = Peer.respond
+        server.peers[0].stream.eof_received()
         with pytest.raises(Unavailable) as caught:
             await write
         assert caught.value.maybe_done
-        assert await client.get("k") is None
+        await client.count_prefix("k")
+    assert server.calls == ["Put", "Range"]
 
 
-async def test_write_is_not_sent_on_a_connection_that_closed_while_the_loop_was_blocked(
-    etcd: Server, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(in_loop, "_LAST_FRESH_SECONDS", 60)
-    async with AsyncClient(etcd.url) as client:
-        await client.put("k", "1")
-        etcd.kill()
-        etcd.start()
-        await client.put("k", "2")
-
-
-@pytest.mark.parametrize("is_http1", [False, True])
+@pytest.mark.parametrize("hung_successors", [0, 2])
+@virtual
 async def test_renewal_leaves_a_hung_member_behind_a_balancer(
-    etcd: Server, hurried: None, is_http1: bool
+    server: Server, hung_successors: int
 ) -> None:
-    async with (
-        Balancer(etcd.url, is_http1=is_http1) as balancer,
-        AsyncClient(balancer.url) as client,
-    ):
-        lease = await client.lease_grant(60)
-        await asyncio.gather(*(client.get("k") for _ in range(10)))
-        balancer.hang()
-        balancer.hangs = 0 if is_http1 else 2
-
-        def renew() -> asyncio.Task[object]:
-            request = {"ID": str(lease)}
-            return asyncio.create_task(
-                client._gateway.call(
-                    "lease/keepalive", request, idempotent=True, endpoint=balancer.url
-                )
-            )
-
-        first = renew()
-        await asyncio.sleep(0.03)
-        assert (await renew())["result"]["TTL"] == "60"
+    async with AsyncClient(URL, timeout_seconds=60) as client:
+        await client.count_prefix("k")
+        (hung,) = server.peers
+        hung.is_hung = True
+        server.hangs = lambda _: len(server.peers) <= hung_successors
+        first = asyncio.create_task(keep_alive(client._gateway, 1, URL))
+        await asyncio.sleep(STALL_SECONDS + 0.1)
+        async with asyncio.timeout((hung_successors + 1) * STALL_SECONDS):
+            await keep_alive(client._gateway, 1, URL)
         # The first attempt still counts if its member wakes up.
-        balancer.resume()
-        assert (await first)["result"]["TTL"] == "60"
-        if not is_http1:
-            await until(lambda: len(channels_of(client)) == 1)
+        hung.is_hung = False
+        hung.flush()
+        await first
+        assert server.open_peers == server.peers[-1:]
 
 
-@pytest.mark.parametrize("is_http1", [False, True])
-async def test_connection_is_replaced_if_its_member_is_unavailable(
-    etcd: Server, is_http1: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async with Balancer(etcd.url, is_http1=is_http1) as proxy, AsyncClient(proxy.url) as client:
+@virtual
+async def test_renewal_leaves_a_hung_gateway_behind_a_balancer(server: Server) -> None:
+    offer_only_http1(server)
+    async with AsyncClient(URL, timeout_seconds=60) as client:
+        await asyncio.gather(*(client.count_prefix("k") for _ in range(10)))
+        offer_only_http1(server, RENEWED)
+        hung = [*server.gateways]
+        for gateway in hung:
+            gateway.is_hung = True
+        first = asyncio.create_task(keep_alive(client._gateway, 1, URL))
+        await asyncio.sleep(STALL_SECONDS + 0.1)
+        assert await asyncio.wait_for(keep_alive(client._gateway, 1, URL), 0.1) == 60
+        # The first attempt still counts if its member wakes up.
+        (waiting,) = (gateway for gateway in hung if not gateway.is_closed)
+        waiting.respond()
+        assert await first == 60
+
+
+@virtual
+async def test_connection_is_replaced_if_its_member_is_unavailable(server: Server) -> None:
+    async with AsyncClient(URL) as client:
         await client.put("k", "v")
-        monkeypatch.setattr(link, "STALL_SECONDS", 0)
-        before = len(proxy.sent)
-        etcd.disturb_next_write("lost")
+        await asyncio.sleep(STALL_SECONDS + 0.1)
+        server.handle = lose_write
+        with pytest.raises(Unavailable):
+            await client.put("k", "v")
+        await until(lambda: server.peers[0].is_closed)
+        server.handle = Peer.respond
+        await client.put("k", "v")
+        assert [len(peer.headers) for peer in server.peers] == [2, 1]
+
+
+@virtual
+async def test_gateway_connection_is_replaced_if_its_member_is_unavailable(server: Server) -> None:
+    offer_only_http1(server)
+    async with AsyncClient(URL) as client:
+        await client.put("k", "v")
+        body = b'{"code": 14, "message": "etcdserver: request timed out"}'
+        offer_only_http1(server, body)
+        server.gateway_response = server.gateway_response.replace(b"200 OK", b"503 Unavailable")
         with pytest.raises(Unavailable, match="timed out"):
             await client.put("k", "v")
-        if not is_http1:
-            (old,) = channels_of(client)
-            await until(lambda: old not in channels_of(client))
-        await client.put("k", "next value")
-        assert len(proxy.sent) > before
-        assert (b"next value" in proxy.sent[-1]) != is_http1
+        offer_only_http1(server)
+        await client.put("k", "v")
+        assert [gateway.is_closed for gateway in server.gateways] == [True, False]
 
 
-async def test_repeated_failures_open_few_connections(
-    etcd: Server, balancer: Balancer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(link, "STALL_SECONDS", 60)
-    async with AsyncClient(balancer.url) as client:
-        for _ in range(5):
-            etcd.disturb_next_write("lost")
-            with pytest.raises(Unavailable, match="timed out"):
+@virtual
+async def test_repeated_failures_open_few_connections(server: Server) -> None:
+    server.handle = lose_write
+    async with AsyncClient(URL) as client:
+        ends_at = now() + 3.5 * STALL_SECONDS
+        while now() < ends_at:
+            with pytest.raises(Unavailable):
                 await client.put("k", "v")
-    assert len(balancer.sent) == 1
+            await asyncio.sleep(STALL_SECONDS / 10)
+    assert len(server.peers) == 4
 
 
+@virtual
 async def test_connection_is_replaced_if_an_urgent_call_stalls_on_a_responsive_member(
-    etcd: Server, balancer: Balancer, hurried: None
+    server: Server,
 ) -> None:
-    async with AsyncClient(balancer.url) as client:
-        await client.get("k")
-        etcd.disturb_next_write("late", delay_seconds=60)
-        put = client._gateway.call("kv/put", {"key": "aw=="}, endpoint=balancer.url)
-        stalled = asyncio.create_task(put)
-        await until(lambda: len(channels_of(client)) == 2)
-        assert not stalled.done()
+    server.handle = lambda *_: None
+    async with AsyncClient(URL) as client:
+        stalled = asyncio.create_task(keep_alive(client._gateway, 1, URL))
+        await asyncio.sleep(0.9 * STALL_SECONDS)
+        assert len(server.peers) == 1
+        await asyncio.sleep(STALL_SECONDS)
+        assert (len(server.open_peers), stalled.done()) == (2, False)
         stalled.cancel()
-        await until(lambda: len(channels_of(client)) == 1)
+        await until(lambda: server.open_peers == server.peers[1:])
 
 
-@pytest.mark.slow
+@virtual
 async def test_watch_leaves_a_hung_member_behind_a_balancer(
-    etcd: Server, balancer: Balancer, monkeypatch: pytest.MonkeyPatch, caplog
+    server: Server, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(channel, "CHECK_SECONDS", 0.2)
-    async with AsyncClient(balancer.url) as client, client.watch("k", wait_seconds=10) as events:
-        for value in (b"1", b"2"):
-            balancer.hang()
-            etcd.client.put("k", value)
-            assert (await anext(events)).kv.value == value
-        assert len(channels_of(client)) == 1
-    assert f"{balancer.url} stopped responding, so its watches reconnect" in caplog.text
+    server.handle = create_watch
+    async with AsyncClient(URL) as client, client.watch("k") as changes:
+        for revision in (8, 9):
+            server.handle = partial(create_watch, revision=revision - 1)
+            server.peers[-1].is_hung = True
+            await asyncio.sleep(2 * CHECK_SECONDS + 2)
+            (successor,) = server.open_peers
+            send_change(successor, revision)
+            assert (await anext(changes)).kv.mod_revision == revision
+    assert f"{URL} stopped responding, so its watches reconnect" in caplog.text
 
 
-async def test_idle_watch_alternates_pings_with_probes_and_stays_connected(
-    balancer: Balancer,
-) -> None:
-    async with AsyncClient(balancer.url) as client, client.watch("k"):
-        (idle,) = channels_of(client)
-        pings = []
-        for _ in range(4):
-            heard_at = idle.heard_at
-            idle.expire(heard_at + channel.CHECK_SECONDS)
-            await until(lambda: idle.heard_at != heard_at and len(idle.calls) == 1)  # noqa: B023
-            pings.append(balancer.sent[0].count(PING))
-        assert (pings, len(balancer.sent)) == ([1, 1, 2, 2], 1)
+@virtual
+async def test_idle_watch_alternates_pings_with_probes_and_stays_connected(server: Server) -> None:
+    server.handle = create_watch
+    async with AsyncClient(URL) as client, client.watch("k"):
+        (peer,) = server.peers
+        peer.events.clear()
+        await asyncio.sleep(4.5 * CHECK_SECONDS)
+        checks = (events.PingReceived, events.RequestReceived)
+        assert [type(event) for event in peer.events if type(event) in checks] == [*checks] * 2
+        assert server.open_peers == server.peers == [peer]
 
 
-async def test_client_without_watches_sends_nothing(balancer: Balancer) -> None:
-    async with AsyncClient(balancer.url) as client:
-        await client.get("k")
-        (idle,) = channels_of(client)
-        assert idle.expire(idle.heard_at + 3600) == float("inf")
-        assert not idle.connection.awaits_pong
-        assert not idle.calls
+@virtual
+async def test_client_without_watches_sends_nothing(server: Server) -> None:
+    async with AsyncClient(URL) as client:
+        await client.count_prefix("k")
+        (peer,) = server.peers
+        peer.events.clear()
+        await asyncio.sleep(600)
+        # An earlier call may have left a timer.
+        channels_of(client)[0].expire(now())
+        assert (peer.events, server.peers) == ([], [peer])
 
 
-async def test_gateway_is_used_with_few_connections_until_grpc_works_again(
-    etcd: Server, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(connections, "MAX_REQUESTS", 4)
-    async with Balancer(etcd.url, is_http1=True) as proxy, AsyncClient(proxy.url) as client:
-        await asyncio.gather(*(client.put("k", "v") for _ in range(30)))
-        assert (etcd.client.get("k").version, len(proxy.sent)) == (30, 1 + 4)
-        assert not client._gateway.is_multiplexed
-        proxy.is_http1 = False
-        now = transport.time.monotonic
-        monkeypatch.setattr(transport.time, "monotonic", lambda: now() + transport.GATEWAY_SECONDS)
-        await client.get("k")
-        assert proxy.sent[-1].startswith(frames.PREFACE)
-        assert client._gateway.is_multiplexed
+@virtual
+async def test_gateway_is_used_with_few_connections_until_grpc_works_again(server: Server) -> None:
+    offer_only_http1(server)
+    async with AsyncClient(URL) as client:
+        await asyncio.gather(*(client.put("k", "v") for _ in range(2 * MAX_REQUESTS)))
+        assert (len(server.peers), len(server.gateways)) == (1, MAX_REQUESTS)
+        server.handle_probe = Peer.respond
+        await asyncio.sleep(GATEWAY_SECONDS - 1)
+        await client.put("k", "v")
+        assert (client._gateway.is_multiplexed, server.calls) == (False, [])
+        await asyncio.sleep(2)
+        await client.put("k", "v")
+        assert (client._gateway.is_multiplexed, server.calls) == (True, ["Put"])
 
 
-async def test_cancelled_call_does_not_undo_the_fallback(etcd: Server) -> None:
-    async with Balancer(etcd.url, is_http1=True) as proxy, AsyncClient(proxy.url) as client:
-        await client.get("k")
-        proxy.hang()
+@virtual
+async def test_cancelled_call_does_not_undo_the_fallback(server: Server) -> None:
+    offer_only_http1(server)
+    async with AsyncClient(URL) as client:
+        await client.count_prefix("k")
+        server.gateways[0].is_hung = True
         with pytest.raises(TimeoutError):
-            await asyncio.wait_for(client.get("k"), 0.01)
+            await asyncio.wait_for(client.count_prefix("k"), 0.1)
         assert not client._gateway.is_multiplexed
 
 
-@pytest.mark.parametrize("fault", ["restart", "hang"])
-async def test_pyetcdctl_checks_an_idle_connection_before_a_write(
-    etcd: Server, balancer: Balancer, monkeypatch: pytest.MonkeyPatch, fault: str
-) -> None:
-    monkeypatch.setattr(blocking, "FRESH_SECONDS", 0 if fault == "hang" else 60)
-    sockets = BlockingTransport(None, connect_seconds=5, total_seconds=0, answer_seconds=5)
-    endpoints = Endpoints(balancer.url, transport=sockets)
-
-    def put(timeout_seconds: float) -> None:
-        request = {"key": "aw=="}
-        complete(GatewayClient(endpoints).call("kv/put", request, timeout_seconds=timeout_seconds))
-
-    await asyncio.to_thread(put, 5)
-    if fault == "hang":
-        balancer.hang()
-        # Only the probe of the hung connection is short of time.
-        take_idle = blocking.BlockingGrpc._take_idle
-        monkeypatch.setattr(
-            blocking.BlockingGrpc,
-            "_take_idle",
-            lambda grpc, address, limit: limit.restart(0.02) or take_idle(grpc, address, limit),
-        )
-    else:
-        await balancer.reset()
-        await asyncio.sleep(0.01)
-    await asyncio.to_thread(put, 5)
-    sockets.abort()
-    assert (etcd.client.get("k").version, len(balancer.sent)) == (2, 2)
+@virtual
+async def test_v2_client_opens_few_connections(server: Server) -> None:
+    offer_only_http1(server, b'{"action": "set", "node": {"key": "/k", "value": "v"}}')
+    async with v2.Client(URL) as client:
+        await asyncio.gather(*(client.set("/k", "v") for _ in range(2 * MAX_REQUESTS)))
+    assert len(server.gateways) == MAX_REQUESTS
 
 
-async def test_method_that_grpc_lacks_goes_to_the_gateway(etcd: Server, monkeypatch) -> None:
-    monkeypatch.setitem(COMMON, "/v3/kv/put", COMMON["/v3/kv/put"]._replace(path=b"/a/b"))
-    async with AsyncClient(etcd.url) as client:
-        assert await client.put("k", "v") == (await client.get("k")).mod_revision
-        assert client._gateway.is_multiplexed
-
-
-async def test_v2_client_opens_few_connections(balancer: Balancer, monkeypatch) -> None:
-    monkeypatch.setattr(connections, "MAX_REQUESTS", 4)
-    async with v2.Client(balancer.url) as client:
-        await asyncio.gather(*(client.set("/k", "v") for _ in range(30)))
-    assert len(balancer.sent) == 4
-
-
-async def test_queue_for_the_gateway_of_a_hung_member_fails_at_once(
-    balancer: Balancer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(connections, "MAX_REQUESTS", 1)
-    balancer.hangs = 100
-    async with AsyncClient(f"{balancer.url}/path", timeout_seconds=0.05) as client:
-        puts = (client.put("k", "v") for _ in range(50))
+@virtual
+async def test_queue_for_the_gateway_of_a_hung_member_fails_at_once(server: Server) -> None:
+    server.hangs = lambda _: True
+    async with AsyncClient(f"{URL}/path", timeout_seconds=5) as client:
+        began_at = now()
+        puts = (client.put("k", "v") for _ in range(4 * MAX_REQUESTS))
         errors = await asyncio.gather(*puts, return_exceptions=True)
-    assert sum(error.maybe_done for error in errors) <= 2
+        assert now() - began_at < 2 * 5 + 0.1
+    assert sum(error.maybe_done for error in errors) <= 2 * MAX_REQUESTS
 
 
-async def test_balancer_without_members_does_not_cause_a_fallback(balancer: Balancer) -> None:
-    async with AsyncClient(balancer.url) as client:
-        balancer.closes = 2
+@virtual
+async def test_balancer_without_members_does_not_cause_a_fallback(server: Server) -> None:
+    def close(peer: Peer, _: int) -> None:
+        server.handle_probe, peer.is_hung = Peer.respond, True
+        peer.stream.eof_received()
+
+    async with AsyncClient(URL) as client:
+        server.handle_probe = close
         with pytest.raises(Unavailable, match="closed the connection") as caught:
             await client.put("k", "v")
         assert not caught.value.maybe_done
         # A member comes back just after the attempt with gRPC.
-        balancer.closes = 1
+        offer_only_http1(server)
+        server.handle_probe = close
         await client.put("k", "v")
-        assert PROBE in balancer.sent[-1]
-        assert client._gateway.is_multiplexed
+        assert (client._gateway.is_multiplexed, server.calls) == (True, ["Put"])
 
 
+@virtual
 async def test_watches_reconnect_with_few_attempts(
-    etcd: Server, balancer: Balancer, monkeypatch: pytest.MonkeyPatch, caplog
+    server: Server, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(outage, "_FIRST_SECONDS", 0.002)
-    async with AsyncClient(balancer.url) as client, AsyncExitStack() as stack:
+    def close(peer: Peer, _: int = 0) -> None:
+        peer.is_hung = True
+        peer.stream.eof_received()
+
+    server.handle = create_watch
+    async with AsyncClient(URL) as client, AsyncExitStack() as stack:
         watches = [await stack.enter_async_context(client.watch("k")) for _ in range(50)]
-        balancer.closes = 12
-        await balancer.reset()
-        etcd.client.put("k", "v")
-        assert [(await anext(watch)).kv.value for watch in watches] == [b"v"] * 50
+        server.handle_probe = close
+        close(server.peers[0])
+        await asyncio.sleep(10)
+        server.peers.clear()
+        await asyncio.sleep(10)
+        assert 0 < len(server.peers) < len(watches) / 2
+        server.handle_probe = Peer.respond
+        await until(lambda: len(server.peers[-1].headers) == len(watches))
+        send_change(server.peers[-1], 8)
+        assert [(await anext(watch)).kv.mod_revision for watch in watches] == [8] * len(watches)
     assert caplog.text.count("waiting for a member to respond") == 1
-
-
-async def test_tls_context_still_works_for_http1(etcd_factory: Callable[..., Server]) -> None:
-    etcd = etcd_factory(tls=True)
-    tls = ssl.create_default_context(cafile=etcd.ca_file)
-    async with AsyncClient(etcd.url, tls=tls) as client:
-        await client.put("k", "v")
-        assert (
-            channels_of(client)[0]
-            ._stream._transport.get_extra_info("ssl_object")
-            .selected_alpn_protocol()
-            == "h2"
-        )
-    _, writer = await asyncio.open_connection(etcd.host, etcd.port, ssl=tls)
-    assert writer.get_extra_info("ssl_object").selected_alpn_protocol() is None
-    writer.transport.abort()

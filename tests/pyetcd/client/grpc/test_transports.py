@@ -391,3 +391,21 @@ async def test_client_stays_with_the_gateway_only_if_that_works(
         with suppress(Refused, Unavailable):
             await put(gateway)
         assert (gateway.is_multiplexed, server.calls, server.open_peers) == (not stays, [], [])
+
+
+@pytest.mark.parametrize("fault", ["restart", "hang"])
+@virtual
+async def test_idle_connection_is_checked_before_a_write(
+    server: Server, connect: Connect, fault: str
+) -> None:
+    async with connect(URL) as gateway:
+        await put(gateway)
+        (old,) = server.peers
+        old.is_hung = True
+        if fault == "hang":
+            await asyncio.sleep(2)
+        else:
+            old.stream.has_input = lambda: True
+            asyncio.get_running_loop().call_soon(old.stream.eof_received)
+        assert await put(gateway) == FIELDS
+    assert [len(peer.headers) for peer in server.peers] == [1, 1]

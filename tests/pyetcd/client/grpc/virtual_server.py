@@ -11,9 +11,9 @@ from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.settings import SettingCodes
 
-from pyetcd.client import AsyncClient, connections, pool
+from pyetcd.client import AsyncClient, connections, http, pool
 from pyetcd.client.async_stream import AsyncStream
-from pyetcd.client.grpc import blocking
+from pyetcd.client.grpc import blocking, transport
 from pyetcd.client.grpc.methods import PROBE
 from pyetcd.client.transport import Address
 from pyetcd.protocol.messages.message import prefixed
@@ -40,13 +40,14 @@ class Server:
         self.delay_seconds = 0.001
         self.connect_seconds = 0.0
         # Whether a new connection hangs from the start
-        self.hangs: Callable[[Peer], bool] = lambda _: False
+        self.hangs: Callable[[Peer | Gateway], bool] = lambda _: False
         # The response to every HTTP/1.1 request. If it is empty, the connection is closed instead.
         self.gateway_response = b""
         self.peers: list[Peer] = []
+        self.gateways: list[Gateway] = []
         self.calls: list[str] = []
         monkeypatch.setattr(connections, "open_stream", self.open_stream)
-        for module in (pool, blocking):
+        for module in (http, pool, blocking, transport):
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=now))
 
     @property
@@ -56,24 +57,39 @@ class Server:
     async def open_stream(self, address: Address, *_: object) -> AsyncStream:
         await asyncio.sleep(self.connect_seconds)
         if not address.is_http2:
-            return _GatewayStream(self.gateway_response)
+            gateway = Gateway(self)
+            gateway.is_hung = self.hangs(gateway)
+            self.gateways.append(gateway)
+            return gateway
         peer = Peer(self, f"http://{address.host_header}")
         peer.is_hung = self.hangs(peer)
         self.peers.append(peer)
         return peer.stream
 
 
-class _GatewayStream(AsyncStream):
-    def __init__(self, response: bytes) -> None:
+class Gateway(AsyncStream):
+    """An HTTP/1.1 connection. The server keeps it open unless it responds with HTTP/1.0."""
+
+    def __init__(self, server: Server) -> None:
         super().__init__()
-        self._response = response
+        self._server = server
+        self.is_hung = self.is_closed = False
 
     def write(self, data: bytes) -> None:
-        if self._response:
-            self.data_received(self._response)
-        self.eof_received()
+        if not self.is_hung:
+            asyncio.get_running_loop().call_later(self._server.delay_seconds, self.respond)
 
-    def close(self) -> None: ...
+    def respond(self) -> None:
+        if response := self._server.gateway_response:
+            self.data_received(response)
+        if not response.startswith(b"HTTP/1.1"):
+            self.eof_received()
+
+    def is_idle(self) -> bool:
+        return not self._is_lost
+
+    def close(self) -> None:
+        self.is_closed = True
 
 
 class Peer:

@@ -1,4 +1,4 @@
-"""Runs every test of the transport under uvloop and under asyncio's own event loop."""
+"""Runs the transport's tests on real sockets under uvloop and under asyncio's own event loop."""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator

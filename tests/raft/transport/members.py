@@ -1,27 +1,34 @@
-"""Members on loopback that record all events, and helpers that fake one side of a connection."""
+"""Members that record all events, and helpers that fake one side of a connection.
+
+In virtual time they all share a `MemoryNetwork`, and otherwise they use loopback.
+"""
 
 import asyncio
 import random
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from itertools import count
 from ssl import SSLContext
 
 from raft.codec import unpack
 from raft.errors import CorruptRecord, PeerRejected
 from raft.messages import Envelope, Heartbeat, InstallSnapshot
+from raft.testing import VirtualLoop
 from raft.testing.network import Host, MemoryNetwork
 from raft.transport import Transport, Tuning
 from raft.transport.addresses import close_ports
 from raft.transport.handshake import ACCEPTED, MAGIC, Hello, encode_answer
 from raft.types import Configuration, SnapshotMeta
-from tests.support.polling import until
+from tests.support.polling import time_limit, until
 
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Handle = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Coroutine[None, None, None]]
 
 CLUSTER_ID = 0xC0FFEE
 
-# Quick enough for a test, and slow enough for a busy machine.
+# Quick enough for a test on loopback, and slow enough for a busy machine.
 QUICK = Tuning(
     tick_seconds=0.02,
     silent_ticks=100,
@@ -34,6 +41,23 @@ QUICK = Tuning(
 )
 
 META = SnapshotMeta(7, 2, Configuration(voters=(1, 2)))
+
+
+# A URL at which nothing listens in a `MemoryNetwork`
+DEAD_URL = "http://127.0.0.1:999"
+# The server ID of a test's own connections in a `MemoryNetwork`
+OUTSIDER = 0
+
+_network: ContextVar[MemoryNetwork] = ContextVar("network")
+
+
+def shared_network() -> MemoryNetwork | None:
+    """Return the network of a test in virtual time, or None if the test runs in real time."""
+    if not isinstance(asyncio.get_running_loop(), VirtualLoop):
+        return None
+    if _network.get(None) is None:
+        _network.set(MemoryNetwork(seed=1))
+    return _network.get()
 
 
 def frame(payload: bytes) -> bytes:
@@ -60,7 +84,7 @@ def answer(code: int = ACCEPTED, text: str = "") -> bytes:
 
 async def read_answer(reader: asyncio.StreamReader) -> tuple[int, str]:
     """Return code and text of the first answer."""
-    async with asyncio.timeout(5):
+    async with time_limit():
         assert await reader.readexactly(len(MAGIC)) == MAGIC
         code, text = unpack(await read_frame(reader))
         return code, text.decode()
@@ -75,9 +99,17 @@ async def read_hello(reader: asyncio.StreamReader) -> None:
 @asynccontextmanager
 async def connection(
     member: "Member", sent: bytes, host: str = "127.0.0.1"
-) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+) -> AsyncIterator[Streams]:
     """Connect to the peer port from `host` and send these bytes."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", member.port, local_addr=(host, 0))
+    if network := shared_network():
+        streams: asyncio.Future[Streams] = asyncio.Future()
+        protocol = _protocol(lambda *pair: streams.set_result(pair))
+        await Host(network, OUTSIDER).connect(protocol, "127.0.0.1", member.port, tls=None)
+        reader, writer = await streams
+    else:
+        reader, writer = await asyncio.open_connection(
+            "127.0.0.1", member.port, local_addr=(host, 0)
+        )
     try:
         writer.write(sent)
         yield reader, writer
@@ -85,9 +117,17 @@ async def connection(
         writer.transport.abort()
 
 
+def _protocol(accept: Callable[..., None]) -> Callable[[], asyncio.StreamReaderProtocol]:
+    return lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(), accept)
+
+
+def _free_port(network: MemoryNetwork, first: int) -> int:
+    return next(port for port in count(first % 50_000) if not network.find("127.0.0.1", port))
+
+
 async def closed_by(reader: asyncio.StreamReader) -> None:
     """Wait until the other side has closed."""
-    async with asyncio.timeout(5):
+    async with time_limit():
         try:
             while await reader.read(1000):
                 pass
@@ -173,7 +213,8 @@ class Member:
         command_version: int = 0,
         network: MemoryNetwork | None = None,
     ) -> None:
-        """With a `network`, the member runs in virtual time instead of on loopback."""
+        network = network or shared_network()
+        self._network = network
         self._host = network and Host(network, member_id)
         self.member_id = member_id
         # The peers that have said their command versions.
@@ -227,7 +268,7 @@ class Member:
         return [e.message.commit for e in self.envelopes if isinstance(e.message, Heartbeat)]
 
     async def start(self) -> None:
-        port = self.member_id if self._host else 0
+        port = _free_port(self._network, self.member_id) if self._network else 0
         self.addresses = await self.transport.start([("127.0.0.1", port)])
 
     async def restart(self) -> None:
@@ -284,7 +325,7 @@ async def cluster(*members: Member, connect: bool = True) -> AsyncIterator[None]
             await member.transport.stop()
         # asyncio itself may still be busy with a connection that failed during its handshake.
         if left := asyncio.all_tasks() - before:
-            _, left = await asyncio.wait(left, timeout=1)
+            _, left = await asyncio.wait(left, timeout=1 if shared_network() else 10)
         assert not left, f"tasks left behind: {left}"
 
 
@@ -300,9 +341,15 @@ async def stranger(handle: Handle, tls: SSLContext | None = None) -> AsyncIterat
         else:
             writer.transport.abort()
 
-    server = await asyncio.start_server(accept, "127.0.0.1", 0, ssl=tls)
+    if network := shared_network():
+        host, port = Host(network, OUTSIDER), _free_port(network, 1000)
+        bound = host.bind("127.0.0.1", port)
+        server = await host.serve(bound, _protocol(accept), tls=None, handshake_seconds=0)
+    else:
+        server = await asyncio.start_server(accept, "127.0.0.1", 0, ssl=tls)
+        port = server.sockets[0].getsockname()[1]
     try:
-        yield f"{'https' if tls else 'http'}://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        yield f"{'https' if tls else 'http'}://127.0.0.1:{port}"
     finally:
         is_open = False
         await close_ports([server])

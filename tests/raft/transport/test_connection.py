@@ -14,7 +14,7 @@ from raft.transport.network import Tcp
 from raft.transport.stream import PeerStream
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import answer, frame, hello, read_hello, stranger
-from tests.support.polling import until
+from tests.support.polling import time_limit, until
 
 
 @asynccontextmanager
@@ -38,7 +38,7 @@ async def answering(*pieces: bytes, end: bool = True) -> AsyncIterator[str]:
 
 
 async def call(url: str) -> Connection:
-    async with asyncio.timeout(5):
+    async with time_limit():
         return await dial(url, hello(), tls=None, network=Tcp())
 
 
@@ -155,7 +155,7 @@ def test_drain_waits_for_a_slow_reader_and_finishes_on_its_response(run: Run) ->
             await accepted.wait()
             assert not waiting.done()
             go_on.set()
-            async with asyncio.timeout(5):
+            async with time_limit():
                 await waiting
                 assert await connection.read(6) == b"enough"
             connection.close()

@@ -23,7 +23,7 @@ from tests.raft.transport.members import (
     read_answer,
     stranger,
 )
-from tests.support.polling import until
+from tests.support.polling import time_limit, until
 
 URLS = [(), ("http://127.0.0.1:9",), ("http://[::1",), ("http://a..b:1", "http://\xb2:9")]
 SNAPSHOTS = [b"", b"", b"\x02\x90", encode_envelopes([install(0x99, 2)])]
@@ -73,7 +73,7 @@ def test_malformed_greetings_do_no_harm(run: Run, seed: int) -> None:
                     writer.write(data[cut:])
                     if rng.random() < 0.7:
                         writer.write_eof()
-                        async with asyncio.timeout(5):
+                        async with time_limit():
                             try:
                                 codes.add((await read_answer(reader))[0])
                             except (OSError, EOFError):

@@ -13,6 +13,7 @@ from raft.transport.handshake import MAGIC
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import QUICK, Member, closed_by, cluster, connection, heartbeat
 from tests.support.polling import until
+from tests.support.virtual_time import virtual
 
 
 def test_server_listens_on_several_addresses(run: Run) -> None:
@@ -86,47 +87,39 @@ def test_server_hands_other_connections_to_the_fallback_protocol(run: Run) -> No
     run(scenario())
 
 
-def test_server_without_a_fallback_protocol_closes_other_connections(run: Run) -> None:
-    async def scenario() -> None:
-        a = Member(1)
-        async with cluster(a), connection(a, b"GET / HTTP/1.1\r\n\r\n") as (reader, _):
-            await closed_by(reader)
-
-    run(scenario())
+@virtual
+async def test_server_without_a_fallback_protocol_closes_other_connections() -> None:
+    a = Member(1)
+    async with cluster(a), connection(a, b"GET / HTTP/1.1\r\n\r\n") as (reader, _):
+        await closed_by(reader)
 
 
 @pytest.mark.parametrize("sent", [b"", MAGIC[:3], MAGIC + b"\0\0"])
-def test_server_closes_a_connection_whose_hello_is_late(run: Run, sent: bytes) -> None:
-    async def scenario() -> None:
-        a = Member(1, tuning=replace(QUICK, handshake_seconds=0.05))
-        async with cluster(a), connection(a, sent) as (reader, _):
-            await closed_by(reader)
-
-    run(scenario())
+@virtual
+async def test_server_closes_a_connection_whose_hello_is_late(sent: bytes) -> None:
+    a = Member(1, tuning=replace(QUICK, handshake_seconds=0.05))
+    async with cluster(a), connection(a, sent) as (reader, _):
+        await closed_by(reader)
 
 
 @pytest.mark.parametrize("sent", [b"", MAGIC])
-def test_server_closes_oldest_of_many_connections_without_a_hello(run: Run, sent: bytes) -> None:
-    async def scenario() -> None:
-        a = Member(1)
-        async with cluster(a), connection(a, sent) as (reader, _), AsyncExitStack() as others:
-            for _ in range(40):
-                await others.enter_async_context(connection(a, sent))
-            await closed_by(reader)
-
-    run(scenario())
+@virtual
+async def test_server_closes_oldest_of_many_connections_without_a_hello(sent: bytes) -> None:
+    a = Member(1)
+    async with cluster(a), connection(a, sent) as (reader, _), AsyncExitStack() as others:
+        for _ in range(40):
+            await others.enter_async_context(connection(a, sent))
+        await closed_by(reader)
 
 
 @pytest.mark.parametrize("sent", [b"", MAGIC])
-def test_server_stop_closes_connections_without_a_hello(run: Run, sent: bytes) -> None:
-    async def scenario() -> None:
-        a = Member(1)
-        async with cluster(a), connection(a, sent) as (reader, _):
-            await until(lambda: a.transport._listener.silent or a.transport._tasks)
-            await a.transport.stop()
-            await closed_by(reader)
-
-    run(scenario())
+@virtual
+async def test_server_stop_closes_connections_without_a_hello(sent: bytes) -> None:
+    a = Member(1)
+    async with cluster(a), connection(a, sent) as (reader, _):
+        await until(lambda: a.transport._listener.silent or a.transport._tasks)
+        await a.transport.stop()
+        await closed_by(reader)
 
 
 # The event loop needs a few turns to accept a connection and to report it.
@@ -154,17 +147,15 @@ def _is_closed(client: socket.socket) -> bool:
         return True
 
 
-def test_peer_connects_and_disconnects_are_logged_as_in_etcd(
-    run: Run, caplog: pytest.LogCaptureFixture
+@virtual
+async def test_peer_connects_and_disconnects_are_logged_as_in_etcd(
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(0xAB00000000)
-        async with cluster(a, b):
-            await b.transport.stop()
-            await until(lambda: a.unreachable)
-
-    with caplog.at_level(logging.INFO, "raft.transport.peer"):
-        run(scenario())
+    caplog.set_level(logging.INFO, "raft.transport.peer")
+    a, b = Member(1), Member(0xAB00000000)
+    async with cluster(a, b):
+        await b.transport.stop()
+        await until(lambda: a.unreachable)
     texts = [record.getMessage() for record in caplog.records]
     assert texts.count("the connection with ab00000000 became active") == 1
     assert (

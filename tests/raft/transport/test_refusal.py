@@ -30,49 +30,48 @@ from tests.raft.transport.members import (
     stranger,
 )
 from tests.support.polling import until
+from tests.support.virtual_time import virtual
 
 
-def test_members_of_different_clusters_log_the_mismatch_once(
-    run: Run, caplog: pytest.LogCaptureFixture
+@virtual
+async def test_members_of_different_clusters_log_the_mismatch_once(
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2, cluster_id=0xBAD)
-        async with cluster(a, b, connect=False):
-            a.add(b)
-            await until(lambda: a.rejections)
-            b.add(a)
-            await until(lambda: b.rejections)
-            failures = a.transport._peers[2]._failures
-            await until(lambda: a.transport._peers[2]._failures > failures + 5)
-            [(peer_id, error)] = a.rejections
-            assert peer_id == 2
-            assert "cluster ID mismatch: server 1 belongs to cluster 12648430" in str(error)
-            assert len(b.rejections) == 1
-            assert a.transport.active_since(2) is None
-
-    with caplog.at_level(logging.INFO, "raft.transport"):
-        run(scenario())
+    caplog.set_level(logging.INFO, "raft.transport")
+    a, b = Member(1), Member(2, cluster_id=0xBAD)
+    async with cluster(a, b, connect=False):
+        a.add(b)
+        await until(lambda: a.rejections)
+        b.add(a)
+        await until(lambda: b.rejections)
+        failures = a.transport._peers[2]._failures
+        await until(lambda: a.transport._peers[2]._failures > failures + 5)
+        [(peer_id, error)] = a.rejections
+        assert peer_id == 2
+        assert "cluster ID mismatch: server 1 belongs to cluster 12648430" in str(error)
+        assert len(b.rejections) == 1
+        assert a.transport.active_since(2) is None
     texts = [record.getMessage() for record in caplog.records]
     # Without the refusals that members get from each other while the test stops them.
     texts = [text for text in texts if "cluster ID mismatch" in text]
     assert sum("no connection with 2" in text for text in texts) == 1
-    assert sum("refused a connection from 127.0.0.1: cluster ID" in text for text in texts) == 2
+    assert sum("refused a connection from server1: cluster ID" in text for text in texts) == 1
+    assert sum("refused a connection from server2: cluster ID" in text for text in texts) == 1
 
 
-def test_removed_member_gets_member_removed_from_any_peer(run: Run) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, b):
-            b.transport.mark_removed([1])
-            await until(lambda: a.rejections)
-            assert isinstance(a.rejections[0][1], MemberRemoved)
-            assert a.streams_lost == [2]
-            assert b.streams_lost == []
-
-    run(scenario())
+@virtual
+async def test_removed_member_gets_member_removed_from_any_peer() -> None:
+    a, b = Member(1), Member(2)
+    async with cluster(a, b):
+        b.transport.mark_removed([1])
+        await until(lambda: a.rejections)
+        assert isinstance(a.rejections[0][1], MemberRemoved)
+        assert a.streams_lost == [2]
+        assert b.streams_lost == []
 
 
-def test_removal_notice_is_trusted_only_from_members(run: Run) -> None:
+@virtual
+async def test_removal_notice_is_trusted_only_from_members() -> None:
     """An unknown server chooses its URL itself, and its answers prove nothing."""
     asked = asyncio.Semaphore(0)
 
@@ -82,66 +81,57 @@ def test_removal_notice_is_trusted_only_from_members(run: Run) -> None:
         asked.release()
         await closed_by(reader)
 
-    async def scenario() -> None:
-        b = Member(2)
-        async with cluster(b), stranger(handle) as url:
-            dialer = hello(sender=3)._replace(peer_urls=(url,))
-            async with connection(b, greeting(dialer)) as (reader, _):
-                await read_answer(reader)
-                for _ in range(3):
-                    await asked.acquire()
-                assert b.rejections == []
-                b.transport.add_peer(3, [url])
-                await until(lambda: b.rejections)
-                assert isinstance(b.rejections[0][1], MemberRemoved)
-            await b.transport.stop()
-
-    run(scenario())
+    b = Member(2)
+    async with cluster(b), stranger(handle) as url:
+        dialer = hello(sender=3)._replace(peer_urls=(url,))
+        async with connection(b, greeting(dialer)) as (reader, _):
+            await read_answer(reader)
+            for _ in range(3):
+                await asked.acquire()
+            assert b.rejections == []
+            b.transport.add_peer(3, [url])
+            await until(lambda: b.rejections)
+            assert isinstance(b.rejections[0][1], MemberRemoved)
+        await b.transport.stop()
 
 
-def test_peer_url_of_another_member_is_reported_with_both_ids(run: Run) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, b, connect=False):
-            a.transport.add_peer(3, [b.url])
-            a.transport.add_peer(4, [a.url])
-            await until(lambda: len(a.rejections) == 2)
-            texts = {peer_id: str(error) for peer_id, error in a.rejections}
-            assert "this is server 2, not 3" in texts[3]
-            assert "this is server 1, not 4" in texts[4]
-
-    run(scenario())
+@virtual
+async def test_peer_url_of_another_member_is_reported_with_both_ids() -> None:
+    a, b = Member(1), Member(2)
+    async with cluster(a, b, connect=False):
+        a.transport.add_peer(3, [b.url])
+        a.transport.add_peer(4, [a.url])
+        await until(lambda: len(a.rejections) == 2)
+        texts = {peer_id: str(error) for peer_id, error in a.rejections}
+        assert "this is server 2, not 3" in texts[3]
+        assert "this is server 1, not 4" in texts[4]
 
 
-def test_refusal_is_reported_again_after_a_successful_connection(run: Run) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, b):
-            await b.transport.stop()
-            b._cluster_id = 0xBAD
-            await b.restart()
-            await until(lambda: len(a.rejections) == 1)
-            await b.transport.stop()
-            b._cluster_id = CLUSTER_ID
-            await b.restart()
-            await a.reach(b)
-            await b.transport.stop()
-            b._cluster_id = 0xBAD
-            await b.restart()
-            await until(lambda: len(a.rejections) == 2)
-
-    run(scenario())
+@virtual
+async def test_refusal_is_reported_again_after_a_successful_connection() -> None:
+    a, b = Member(1), Member(2)
+    async with cluster(a, b):
+        await b.transport.stop()
+        b._cluster_id = 0xBAD
+        await b.restart()
+        await until(lambda: len(a.rejections) == 1)
+        await b.transport.stop()
+        b._cluster_id = CLUSTER_ID
+        await b.restart()
+        await a.reach(b)
+        await b.transport.stop()
+        b._cluster_id = 0xBAD
+        await b.restart()
+        await until(lambda: len(a.rejections) == 2)
 
 
 @pytest.mark.parametrize("sent", [MAGIC[:1] + b"x" * 20, MAGIC + b"\xff" * 4])
-def test_connection_without_a_hello_is_closed(run: Run, sent: bytes) -> None:
-    async def scenario() -> None:
-        b = Member(2)
-        async with cluster(b), connection(b, sent) as (reader, _):
-            await closed_by(reader)
-            assert b.transport._peers == {}
-
-    run(scenario())
+@virtual
+async def test_connection_without_a_hello_is_closed(sent: bytes) -> None:
+    b = Member(2)
+    async with cluster(b), connection(b, sent) as (reader, _):
+        await closed_by(reader)
+        assert b.transport._peers == {}
 
 
 def test_unknown_server_with_many_ids_cannot_keep_a_new_member_out(run: Run) -> None:
@@ -169,34 +159,29 @@ def test_unknown_server_with_many_ids_cannot_keep_a_new_member_out(run: Run) -> 
     run(scenario())
 
 
-def test_large_frame_is_accepted_from_members_only(run: Run) -> None:
+@virtual
+async def test_large_frame_is_accepted_from_members_only() -> None:
     """Decoding can take thirty times its size in memory."""
-
-    async def scenario() -> None:
-        b = Member(2, tuning=replace(QUICK, max_unknown_frame_bytes=100))
-        sent = frame(encode_envelopes([heartbeat(3, 2, commit) for commit in range(50)]))
-        async with cluster(b):
-            async with connection(b, greeting(hello(sender=3)) + sent) as (reader, _):
-                await closed_by(reader)
-                assert b.commits == []
-            b.transport.add_peer(3, [])
-            async with connection(b, greeting(hello(sender=3)) + sent):
-                await until(lambda: b.commits == list(range(50)))
-
-    run(scenario())
+    b = Member(2, tuning=replace(QUICK, max_unknown_frame_bytes=100))
+    sent = frame(encode_envelopes([heartbeat(3, 2, commit) for commit in range(50)]))
+    async with cluster(b):
+        async with connection(b, greeting(hello(sender=3)) + sent) as (reader, _):
+            await closed_by(reader)
+            assert b.commits == []
+        b.transport.add_peer(3, [])
+        async with connection(b, greeting(hello(sender=3)) + sent):
+            await until(lambda: b.commits == list(range(50)))
 
 
-def test_logged_refusals_are_bounded(run: Run) -> None:
-    async def scenario() -> None:
-        b = Member(2)
-        async with cluster(b):
-            for sender in range(100, 170):
-                sent = greeting(hello(sender=sender, cluster_id=5))
-                async with connection(b, sent) as (reader, _):
-                    assert (await read_answer(reader))[0] == REJECTED
-            assert 0 < len(b.transport._listener._logged) <= 64
-
-    run(scenario())
+@virtual
+async def test_logged_refusals_are_bounded() -> None:
+    b = Member(2)
+    async with cluster(b):
+        for sender in range(100, 170):
+            sent = greeting(hello(sender=sender, cluster_id=5))
+            async with connection(b, sent) as (reader, _):
+                assert (await read_answer(reader))[0] == REJECTED
+        assert 0 < len(b.transport._listener._logged) <= 64
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -220,21 +205,18 @@ def test_malformed_frame_closes_its_stream_only(run: Run, seed: int) -> None:
     run(scenario())
 
 
-def test_message_with_a_forged_sender_or_recipient_is_dropped(
-    run: Run, caplog: pytest.LogCaptureFixture
+@virtual
+async def test_message_with_a_forged_sender_or_recipient_is_dropped(
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
     """So is an `InstallSnapshot`, because it comes without its file."""
-
-    async def scenario() -> None:
-        b = Member(2)
-        async with cluster(b), connection(b, greeting(hello(sender=3))) as (_, writer):
-            wrong = [heartbeat(4, 2, 1), heartbeat(4, 2, 2), heartbeat(3, 1, 3), install(3, 2)]
-            writer.write(frame(encode_envelopes([*wrong, heartbeat(3, 2, 9)])))
-            await until(lambda: b.envelopes)
-            assert b.envelopes == [heartbeat(3, 2, 9)]
-
-    with caplog.at_level(logging.WARNING, "raft.transport"):
-        run(scenario())
+    caplog.set_level(logging.WARNING, "raft.transport")
+    b = Member(2)
+    async with cluster(b), connection(b, greeting(hello(sender=3))) as (_, writer):
+        wrong = [heartbeat(4, 2, 1), heartbeat(4, 2, 2), heartbeat(3, 1, 3), install(3, 2)]
+        writer.write(frame(encode_envelopes([*wrong, heartbeat(3, 2, 9)])))
+        await until(lambda: b.envelopes)
+        assert b.envelopes == [heartbeat(3, 2, 9)]
     assert [record.getMessage() for record in caplog.records] == [
         "peer 3: sent a message from 4 to 2",
         "peer 3: sent a message from 3 to 1",
@@ -242,48 +224,45 @@ def test_message_with_a_forged_sender_or_recipient_is_dropped(
     ]
 
 
-def test_second_stream_of_a_peer_replaces_the_first(run: Run) -> None:
-    async def scenario() -> None:
-        b = Member(2)
-        sent = greeting(hello(sender=3))
-        async with cluster(b), connection(b, sent) as (old, _):
-            await read_answer(old)
-            b.transport.add_peer(3, [])
-            async with connection(b, sent) as (_, writer):
-                await closed_by(old)
-                writer.write(frame(encode_envelopes([heartbeat(3, 2, 6)])))
-                await until(lambda: b.commits == [6])
-                assert b.streams_lost == []
-            await until(lambda: b.streams_lost == [3])
-
-    run(scenario())
+@virtual
+async def test_second_stream_of_a_peer_replaces_the_first() -> None:
+    b = Member(2)
+    sent = greeting(hello(sender=3))
+    async with cluster(b), connection(b, sent) as (old, _):
+        await read_answer(old)
+        b.transport.add_peer(3, [])
+        async with connection(b, sent) as (_, writer):
+            await closed_by(old)
+            writer.write(frame(encode_envelopes([heartbeat(3, 2, 6)])))
+            await until(lambda: b.commits == [6])
+            assert b.streams_lost == []
+        await until(lambda: b.streams_lost == [3])
 
 
-def test_duplicate_of_a_running_member_is_rejected(run: Run) -> None:
+@virtual
+async def test_duplicate_of_a_running_member_is_rejected() -> None:
     """Two processes with one id would vote twice."""
     original = greeting(hello(sender=3)._replace(peer_urls=("http://c:1",)))
     copy = greeting(hello(sender=3)._replace(peer_urls=("http://copy:1",)))
 
-    async def scenario() -> None:
-        b = Member(2)
-        async with cluster(b):
-            b.transport.add_peer(3, [])
-            async with connection(b, original) as (old, writer):
-                assert (await read_answer(old))[0] == ACCEPTED
-                async with connection(b, copy) as (refused, _):
-                    code, text = await read_answer(refused)
-                assert code == REJECTED
-                assert "server 3 is already running at http://c:1, so this one has a copy" in text
-                writer.write(frame(encode_envelopes([heartbeat(3, 2, 6)])))
-                await until(lambda: b.commits == [6])
-            await until(lambda: b.streams_lost == [3])
-            async with connection(b, copy) as (moved, _):
-                assert (await read_answer(moved))[0] == ACCEPTED
-
-    run(scenario())
+    b = Member(2)
+    async with cluster(b):
+        b.transport.add_peer(3, [])
+        async with connection(b, original) as (old, writer):
+            assert (await read_answer(old))[0] == ACCEPTED
+            async with connection(b, copy) as (refused, _):
+                code, text = await read_answer(refused)
+            assert code == REJECTED
+            assert "server 3 is already running at http://c:1, so this one has a copy" in text
+            writer.write(frame(encode_envelopes([heartbeat(3, 2, 6)])))
+            await until(lambda: b.commits == [6])
+        await until(lambda: b.streams_lost == [3])
+        async with connection(b, copy) as (moved, _):
+            assert (await read_answer(moved))[0] == ACCEPTED
 
 
-def test_message_on_an_outgoing_stream_closes_it(run: Run) -> None:
+@virtual
+async def test_message_on_an_outgoing_stream_closes_it() -> None:
     """A peer sends its messages on the stream that it dials."""
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -291,11 +270,8 @@ def test_message_on_an_outgoing_stream_closes_it(run: Run) -> None:
         writer.write(answer() + frame(encode_envelopes([heartbeat(3, 1)])))
         await closed_by(reader)
 
-    async def scenario() -> None:
-        a = Member(1)
-        async with cluster(a), stranger(handle) as url:
-            a.transport.add_peer(3, [url])
-            await until(lambda: a.unreachable)
-            assert a.envelopes == []
-
-    run(scenario())
+    a = Member(1)
+    async with cluster(a), stranger(handle) as url:
+        a.transport.add_peer(3, [url])
+        await until(lambda: a.unreachable)
+        assert a.envelopes == []

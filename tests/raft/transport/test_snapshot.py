@@ -27,7 +27,8 @@ from tests.raft.transport.members import (
     read_hello,
     stranger,
 )
-from tests.support.polling import until
+from tests.support.polling import time_limit, until
+from tests.support.virtual_time import virtual
 
 OTHER_META = SnapshotMeta(8, 2, Configuration(voters=(1, 2)))
 
@@ -50,19 +51,15 @@ def test_snapshot_is_committed_before_its_message_is_delivered(run: Run) -> None
     run(scenario())
 
 
-def test_empty_snapshot_is_delivered(run: Run) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        a.disk.sent = []
-        async with cluster(a, b):
-            a.transport.send([install(1, 2)])
-            await until(lambda: a.snapshots == [(2, True)])
-
-    run(scenario())
+@virtual
+async def test_empty_snapshot_is_delivered() -> None:
+    a, b = Member(1), Member(2)
+    a.disk.sent = []
+    async with cluster(a, b):
+        a.transport.send([install(1, 2)])
+        await until(lambda: a.snapshots == [(2, True)])
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
 @pytest.mark.parametrize(
     ("attribute", "error"),
     [
@@ -72,57 +69,50 @@ def test_empty_snapshot_is_delivered(run: Run) -> None:
         ("open_error", OSError(13, "Permission denied")),
     ],
 )
-def test_snapshot_with_a_write_error_is_aborted_and_reported(
-    run: Run, caplog: pytest.LogCaptureFixture, attribute: str, error: Exception
+@virtual
+async def test_snapshot_with_a_write_error_is_aborted_and_reported(
+    caplog: pytest.LogCaptureFixture, attribute: str, error: Exception
 ) -> None:
     """The next snapshot is received."""
-
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        a.disk.sent = [bytes(100_000)] * 20
-        setattr(b.disk, attribute, error)
-        async with cluster(a, b):
-            a.transport.send([install(1, 2)])
-            await until(lambda: a.snapshots)
-            assert a.snapshots == [(2, False)]
-            assert str(error) in a.transport._peers[2].channel._last_complaint
-            assert b.disk.aborted == (0 if attribute == "open_error" else 1)
-            assert b.disk.committed == 0
-            assert b.envelopes == []
-            a.transport.send([install(1, 2)])
-            await until(lambda: len(a.snapshots) == 2)
-            assert caplog.text.count(f"refused a snapshot from 127.0.0.1: {error}") == 2
-            setattr(b.disk, attribute, None)
-            a.transport.send([install(1, 2)])
-            await until(lambda: a.snapshots[2:] == [(2, True)])
-
-    run(scenario())
+    a, b = Member(1), Member(2)
+    a.disk.sent = [bytes(100_000)] * 20
+    setattr(b.disk, attribute, error)
+    async with cluster(a, b):
+        a.transport.send([install(1, 2)])
+        await until(lambda: a.snapshots)
+        assert a.snapshots == [(2, False)]
+        assert str(error) in a.transport._peers[2].channel._last_complaint
+        assert b.disk.aborted == (0 if attribute == "open_error" else 1)
+        assert b.disk.committed == 0
+        assert b.envelopes == []
+        a.transport.send([install(1, 2)])
+        await until(lambda: len(a.snapshots) == 2)
+        assert caplog.text.count(f"refused a snapshot from server1: {error}") == 2
+        setattr(b.disk, attribute, None)
+        a.transport.send([install(1, 2)])
+        await until(lambda: a.snapshots[2:] == [(2, True)])
 
 
 @pytest.mark.parametrize("error", [CorruptRecord("snap/7", 9, "torn"), OSError(5, "I/O error")])
-def test_snapshot_with_a_read_error_is_not_delivered(run: Run, error: Exception) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        a.disk.read_error = error
-        async with cluster(a, b):
-            a.transport.send([install(1, 2)])
-            await until(lambda: a.snapshots == [(2, False)])
-            await until(lambda: b.disk.aborted == 1)
-            assert b.disk.committed == 0
-            assert b.envelopes == []
-
-    run(scenario())
+@virtual
+async def test_snapshot_with_a_read_error_is_not_delivered(error: Exception) -> None:
+    a, b = Member(1), Member(2)
+    a.disk.read_error = error
+    async with cluster(a, b):
+        a.transport.send([install(1, 2)])
+        await until(lambda: a.snapshots == [(2, False)])
+        await until(lambda: b.disk.aborted == 1)
+        assert b.disk.committed == 0
+        assert b.envelopes == []
 
 
-def test_snapshot_that_cannot_be_opened_is_not_delivered(run: Run) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, b):
-            a.transport.send([install(1, 2, SnapshotMeta(404, 1, Configuration((1, 2))))])
-            await until(lambda: a.snapshots == [(2, False)])
-            assert b.disk.aborted == 0
-
-    run(scenario())
+@virtual
+async def test_snapshot_that_cannot_be_opened_is_not_delivered() -> None:
+    a, b = Member(1), Member(2)
+    async with cluster(a, b):
+        a.transport.send([install(1, 2, SnapshotMeta(404, 1, Configuration((1, 2))))])
+        await until(lambda: a.snapshots == [(2, False)])
+        assert b.disk.aborted == 0
 
 
 @pytest.mark.parametrize("who", ["sender", "receiver"])
@@ -223,47 +213,40 @@ def test_snapshot_to_an_unreachable_peer_is_reported(run: Run) -> None:
     run(scenario())
 
 
-def test_snapshot_whose_sender_stalls_is_aborted(run: Run) -> None:
-    async def scenario() -> None:
-        b = Member(2, tuning=replace(QUICK, stall_seconds=0.05))
-        async with cluster(b), connection(b, begun(1)) as (reader, _):
-            assert await read_answer(reader) == (ACCEPTED, "")
-            assert await second_answer(reader) == (UNAVAILABLE, "read: no progress for 0.05 s")
-            assert b.disk.aborted == 1
-
-    run(scenario())
+@virtual
+async def test_snapshot_whose_sender_stalls_is_aborted() -> None:
+    b = Member(2, tuning=replace(QUICK, stall_seconds=0.05))
+    async with cluster(b), connection(b, begun(1)) as (reader, _):
+        assert await read_answer(reader) == (ACCEPTED, "")
+        assert await second_answer(reader) == (UNAVAILABLE, "read: no progress for 0.05 s")
+        assert b.disk.aborted == 1
 
 
-def test_snapshot_that_arrives_byte_by_byte_is_aborted(run: Run) -> None:
+@virtual
+async def test_snapshot_that_arrives_byte_by_byte_is_aborted() -> None:
     """It would delay other snapshots without limit."""
-
-    async def scenario() -> None:
-        b = Member(2, tuning=replace(QUICK, stall_seconds=0.05, least_stall_bytes=1000))
-        async with cluster(b), connection(b, begun(1)) as (reader, writer):
-            await read_answer(reader)
-            answered = asyncio.ensure_future(second_answer(reader))
-            while not answered.done():
-                writer.write(frame(b"x"))
-                await asyncio.sleep(0.01)
-            assert (await answered)[0] == UNAVAILABLE
-            assert b.disk.aborted == 1
-
-    run(scenario())
+    b = Member(2, tuning=replace(QUICK, stall_seconds=0.05, least_stall_bytes=1000))
+    async with cluster(b), connection(b, begun(1)) as (reader, writer):
+        await read_answer(reader)
+        answered = asyncio.ensure_future(second_answer(reader))
+        while not answered.done():
+            writer.write(frame(b"x"))
+            await asyncio.sleep(0.01)
+        assert (await answered)[0] == UNAVAILABLE
+        assert b.disk.aborted == 1
 
 
-def test_snapshot_from_a_member_replaces_one_from_an_unknown_server(run: Run) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, b), connection(b, begun(9)) as (reader, _):
-            await until(lambda: b.disk.received)
-            async with connection(b, begun(9)) as (refused, _):
-                assert (await read_answer(refused))[0] == UNAVAILABLE
-            a.transport.send([install(1, 2)])
-            await until(lambda: a.snapshots == [(2, True)])
-            await closed_by(reader)
-            assert (b.disk.committed, b.disk.aborted) == (1, 1)
-
-    run(scenario())
+@virtual
+async def test_snapshot_from_a_member_replaces_one_from_an_unknown_server() -> None:
+    a, b = Member(1), Member(2)
+    async with cluster(a, b), connection(b, begun(9)) as (reader, _):
+        await until(lambda: b.disk.received)
+        async with connection(b, begun(9)) as (refused, _):
+            assert (await read_answer(refused))[0] == UNAVAILABLE
+        a.transport.send([install(1, 2)])
+        await until(lambda: a.snapshots == [(2, True)])
+        await closed_by(reader)
+        assert (b.disk.committed, b.disk.aborted) == (1, 1)
 
 
 def begun(sender: int) -> bytes:
@@ -273,7 +256,7 @@ def begun(sender: int) -> bytes:
 
 
 async def second_answer(reader: asyncio.StreamReader) -> tuple[int, str]:
-    async with asyncio.timeout(5):
+    async with time_limit():
         code, text = unpack(await read_frame(reader))
         return code, text.decode()
 
@@ -289,65 +272,55 @@ async def second_answer(reader: asyncio.StreamReader) -> tuple[int, str]:
         encode_envelopes([install(1, 3)]),
     ],
 )
-def test_snapshot_with_a_wrong_announcement_is_refused(run: Run, snapshot: bytes) -> None:
+@virtual
+async def test_snapshot_with_a_wrong_announcement_is_refused(snapshot: bytes) -> None:
     """Only one InstallSnapshot from the sender to this member opens a file."""
-
-    async def scenario() -> None:
-        b = Member(2)
-        sent = greeting(hello()._replace(snapshot=snapshot))
-        async with cluster(b), connection(b, sent) as (reader, _):
-            assert (await read_answer(reader))[0] == REJECTED
-            assert (b.disk.committed, b.disk.aborted) == (0, 0)
-
-    run(scenario())
+    b = Member(2)
+    sent = greeting(hello()._replace(snapshot=snapshot))
+    async with cluster(b), connection(b, sent) as (reader, _):
+        assert (await read_answer(reader))[0] == REJECTED
+        assert (b.disk.committed, b.disk.aborted) == (0, 0)
 
 
-def test_snapshot_to_another_cluster_is_refused(run: Run) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2, cluster_id=5)
-        async with cluster(a, b, connect=False):
-            a.add(b)
-            a.transport.send([install(1, 2)])
-            await until(lambda: a.snapshots == [(2, False)])
-            assert "cluster ID mismatch" in a.transport._peers[2].channel._last_complaint
-
-    run(scenario())
+@virtual
+async def test_snapshot_to_another_cluster_is_refused() -> None:
+    a, b = Member(1), Member(2, cluster_id=5)
+    async with cluster(a, b, connect=False):
+        a.add(b)
+        a.transport.send([install(1, 2)])
+        await until(lambda: a.snapshots == [(2, False)])
+        assert "cluster ID mismatch" in a.transport._peers[2].channel._last_complaint
 
 
 @pytest.mark.parametrize("where", ["commit_error", "read_error"])
-def test_assertion_in_storage_reaches_the_exception_handler(run: Run, where: str) -> None:
+@virtual
+async def test_assertion_in_storage_reaches_the_exception_handler(where: str) -> None:
     """It is not taken for a failure of the network."""
-
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        seen: list[object] = []
-        setattr(a.disk if where == "read_error" else b.disk, where, AssertionError("ours"))
-        async with cluster(a, b):
-            loop = asyncio.get_running_loop()
-            loop.set_exception_handler(lambda _, context: seen.append(context["exception"]))
-            a.transport.send([install(1, 2)])
-            await until(lambda: seen)
-            assert isinstance(seen[0], AssertionError)
-
-    run(scenario())
+    a, b = Member(1), Member(2)
+    seen: list[object] = []
+    setattr(a.disk if where == "read_error" else b.disk, where, AssertionError("ours"))
+    async with cluster(a, b):
+        loop = asyncio.get_running_loop()
+        loop.set_exception_handler(lambda _, context: seen.append(context["exception"]))
+        a.transport.send([install(1, 2)])
+        await until(lambda: seen)
+        assert isinstance(seen[0], AssertionError)
 
 
-def test_incomplete_snapshot_that_cannot_be_removed_is_logged(
-    run: Run, caplog: pytest.LogCaptureFixture
+@virtual
+async def test_incomplete_snapshot_that_cannot_be_removed_is_logged(
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
+    a, b = Member(1), Member(2)
 
-        def fail() -> None:
-            raise OSError(30, "Read-only file system")
+    def fail() -> None:
+        raise OSError(30, "Read-only file system")
 
-        b.disk.write_error = OSError(30, "Read-only file system")
-        b.disk.abort = fail  # type: ignore[method-assign]
-        async with cluster(a, b):
-            a.transport.send([install(1, 2)])
-            await until(lambda: a.snapshots == [(2, False)])
-
-    run(scenario())
+    b.disk.write_error = OSError(30, "Read-only file system")
+    b.disk.abort = fail  # type: ignore[method-assign]
+    async with cluster(a, b):
+        a.transport.send([install(1, 2)])
+        await until(lambda: a.snapshots == [(2, False)])
     assert any(
         "cannot remove an incomplete snapshot" in record.getMessage() for record in caplog.records
     )

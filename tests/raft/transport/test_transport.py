@@ -1,4 +1,4 @@
-"""Members on loopback exchange messages, also after connections were lost."""
+"""Members exchange messages, also after connections were lost."""
 
 import asyncio
 import gc
@@ -12,6 +12,7 @@ from raft.transport import PeerStats
 from raft.types import NORMAL, Entry
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import (
+    DEAD_URL,
     QUICK,
     Member,
     answer,
@@ -22,6 +23,7 @@ from tests.raft.transport.members import (
     stranger,
 )
 from tests.support.polling import until
+from tests.support.virtual_time import virtual
 
 
 def test_messages_arrive_in_order_at_their_recipient(run: Run) -> None:
@@ -41,21 +43,19 @@ def test_messages_arrive_in_order_at_their_recipient(run: Run) -> None:
     run(scenario())
 
 
-def test_messages_of_one_send_arrive_together(run: Run) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, b):
-            a.transport.send([heartbeat(1, 2, i) for i in range(20)])
-            await until(lambda: b.envelopes)
-            assert b.batches == [20]
-            sent, received = a.transport.stats(2), b.transport.stats(1)
-            assert sent is not None
-            assert received is not None
-            assert sent == PeerStats(messages_sent=20, bytes_sent=received.bytes_received)
-            assert sent.bytes_sent > 20
-            assert a.transport.stats(77) is None
-
-    run(scenario())
+@virtual
+async def test_messages_of_one_send_arrive_together() -> None:
+    a, b = Member(1), Member(2)
+    async with cluster(a, b):
+        a.transport.send([heartbeat(1, 2, i) for i in range(20)])
+        await until(lambda: b.envelopes)
+        assert b.batches == [20]
+        sent, received = a.transport.stats(2), b.transport.stats(1)
+        assert sent is not None
+        assert received is not None
+        assert sent == PeerStats(messages_sent=20, bytes_sent=received.bytes_received)
+        assert sent.bytes_sent > 20
+        assert a.transport.stats(77) is None
 
 
 def test_message_larger_than_one_read_arrives_complete(run: Run) -> None:
@@ -71,66 +71,56 @@ def test_message_larger_than_one_read_arrives_complete(run: Run) -> None:
     run(scenario())
 
 
-def test_batch_above_the_frame_limit_is_split(run: Run) -> None:
+@virtual
+async def test_batch_above_the_frame_limit_is_split() -> None:
     """A single message above the limit is dropped."""
-
-    async def scenario() -> None:
-        a, b = Member(1, tuning=replace(QUICK, max_frame_bytes=200)), Member(2)
-        async with cluster(a, b):
-            huge = Envelope(1, 2, 1, Append(0, 0, 0, [Entry(1, 1, NORMAL, bytes(300))]))
-            a.transport.send([*(heartbeat(1, 2, i) for i in range(100)), huge])
-            await until(lambda: len(b.envelopes) == 100 and a.unreachable)
-            assert b.commits == list(range(100))
-            stats = a.transport.stats(2)
-            assert stats is not None
-            assert stats.messages_dropped == 1
-
-    run(scenario())
+    a, b = Member(1, tuning=replace(QUICK, max_frame_bytes=200)), Member(2)
+    async with cluster(a, b):
+        huge = Envelope(1, 2, 1, Append(0, 0, 0, [Entry(1, 1, NORMAL, bytes(300))]))
+        a.transport.send([*(heartbeat(1, 2, i) for i in range(100)), huge])
+        await until(lambda: len(b.envelopes) == 100 and a.unreachable)
+        assert b.commits == list(range(100))
+        stats = a.transport.stats(2)
+        assert stats is not None
+        assert stats.messages_dropped == 1
 
 
-def test_peer_that_is_down_is_reported_as_unreachable_once(run: Run) -> None:
+@virtual
+async def test_peer_that_is_down_is_reported_as_unreachable_once() -> None:
     """Messages to it are dropped."""
-
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, connect=False):
-            with socket.socket() as closed:
-                closed.bind(("127.0.0.1", 0))
-                a.transport.add_peer(2, [f"http://127.0.0.1:{closed.getsockname()[1]}"])
-            for i in range(10):
-                a.transport.send([heartbeat(1, 2, i)])
-            assert a.unreachable == []  # never from inside the call
-            await until(lambda: a.unreachable)
-            a.transport.send([heartbeat(1, 2)])
-            await asyncio.sleep(0)
-            assert a.unreachable == [2]
-            stats = a.transport.stats(2)
-            assert stats is not None
-            assert stats.messages_dropped == 11
-            assert a.transport.active_since(2) is None
-            assert b.envelopes == []
-
-    run(scenario())
+    a, b = Member(1), Member(2)
+    async with cluster(a, connect=False):
+        a.transport.add_peer(2, [DEAD_URL])
+        for i in range(10):
+            a.transport.send([heartbeat(1, 2, i)])
+        assert a.unreachable == []  # never from inside the call
+        await until(lambda: a.unreachable)
+        a.transport.send([heartbeat(1, 2)])
+        await asyncio.sleep(0)
+        assert a.unreachable == [2]
+        stats = a.transport.stats(2)
+        assert stats is not None
+        assert stats.messages_dropped == 11
+        assert a.transport.active_since(2) is None
+        assert b.envelopes == []
 
 
-def test_peer_that_stops_is_reported_in_both_directions(run: Run) -> None:
-    async def scenario() -> None:
-        a, b, c = Member(1), Member(2), Member(3)
-        async with cluster(a, b, c):
-            await c.transport.stop()
-            await until(lambda: a.unreachable and a.streams_lost and b.streams_lost)
-            assert (a.unreachable, a.streams_lost) == ([3], [3])
-            assert a.transport.active_since(3) is None
-            assert not a.transport.is_connected(3)
-            assert a.transport.active_since(2) is not None
-            assert a.transport.is_connected(2)
-            assert not a.transport.is_connected(4)
-            a.transport.send([heartbeat(1, 2, 8), heartbeat(1, 3, 9)])
-            await until(lambda: b.commits == [8])
-            # A member that stops tells nothing of its own going.
-            assert (c.unreachable, c.streams_lost) == ([], [])
-
-    run(scenario())
+@virtual
+async def test_peer_that_stops_is_reported_in_both_directions() -> None:
+    a, b, c = Member(1), Member(2), Member(3)
+    async with cluster(a, b, c):
+        await c.transport.stop()
+        await until(lambda: a.unreachable and a.streams_lost and b.streams_lost)
+        assert (a.unreachable, a.streams_lost) == ([3], [3])
+        assert a.transport.active_since(3) is None
+        assert not a.transport.is_connected(3)
+        assert a.transport.active_since(2) is not None
+        assert a.transport.is_connected(2)
+        assert not a.transport.is_connected(4)
+        a.transport.send([heartbeat(1, 2, 8), heartbeat(1, 3, 9)])
+        await until(lambda: b.commits == [8])
+        # A member that stops tells nothing of its own going.
+        assert (c.unreachable, c.streams_lost) == ([], [])
 
 
 def test_peer_that_restarts_on_its_port_is_reached_again(run: Run) -> None:
@@ -153,23 +143,21 @@ def test_peer_that_restarts_on_its_port_is_reached_again(run: Run) -> None:
     run(scenario())
 
 
-def test_incoming_stream_cancels_the_dial_backoff(run: Run) -> None:
-    async def scenario() -> None:
-        patient = replace(QUICK, first_backoff_seconds=3600, last_backoff_seconds=3600)
-        a, b = Member(1, tuning=patient), Member(2)
-        await b.start()
-        async with cluster(a, connect=False):
-            a.add(b)
-            await a.reach(b)
-            await b.transport.stop()
-            await until(lambda: a.transport.active_since(2) is None)
-            await b.restart()
-            assert a.transport.active_since(2) is None
-            b.add(a)
-            await a.reach(b)
-            await b.transport.stop()
-
-    run(scenario())
+@virtual
+async def test_incoming_stream_cancels_the_dial_backoff() -> None:
+    patient = replace(QUICK, first_backoff_seconds=3600, last_backoff_seconds=3600)
+    a, b = Member(1, tuning=patient), Member(2)
+    await b.start()
+    async with cluster(a, connect=False):
+        a.add(b)
+        await a.reach(b)
+        await b.transport.stop()
+        await until(lambda: a.transport.active_since(2) is None)
+        await b.restart()
+        assert a.transport.active_since(2) is None
+        b.add(a)
+        await a.reach(b)
+        await b.transport.stop()
 
 
 def test_peer_with_several_urls_is_dialed_at_each(run: Run) -> None:
@@ -187,82 +175,70 @@ def test_peer_with_several_urls_is_dialed_at_each(run: Run) -> None:
     run(scenario())
 
 
-def test_server_does_not_dial_a_replaced_peer_that_had_its_own_url(run: Run) -> None:
+@virtual
+async def test_server_does_not_dial_a_replaced_peer_that_had_its_own_url() -> None:
     """Its log says that the removed one had the same URL."""
-
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, b, connect=False):
-            a.transport._local.peer_urls = (a.url,)
-            a.transport.add_peer(3, [a.url])
-            a.transport.add_peer(2, [a.url, b.url])
-            await a.reach(b)
-            assert a.rejections == []
-
-    run(scenario())
+    a, b = Member(1), Member(2)
+    async with cluster(a, b, connect=False):
+        a.transport._local.peer_urls = (a.url,)
+        a.transport.add_peer(3, [a.url])
+        a.transport.add_peer(2, [a.url, b.url])
+        await a.reach(b)
+        assert a.rejections == []
 
 
-def test_peer_is_dialed_again_once_its_urls_no_longer_point_to_this_server(
-    run: Run, monkeypatch: pytest.MonkeyPatch
+@virtual
+async def test_peer_is_dialed_again_once_its_urls_no_longer_point_to_this_server(
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def scenario() -> None:
-        a, b, c = Member(1), Member(2), Member(3)
-        async with cluster(a, b, c, connect=False):
-            a.transport._local.peer_urls = (a.url,)
-            dialed = []
+    a, b, c = Member(1), Member(2), Member(3)
+    async with cluster(a, b, c, connect=False):
+        a.transport._local.peer_urls = (a.url,)
+        dialed = []
 
-            async def fail(url: str, **_: object) -> None:
-                dialed.append(url)
-                a.transport.update_peer(2, [a.url])
-                raise OSError("no answer")
+        async def fail(url: str, **_: object) -> None:
+            dialed.append(url)
+            a.transport.update_peer(2, [a.url])
+            raise OSError("no answer")
 
-            with monkeypatch.context() as patch:
-                patch.setattr("raft.transport.peer.connect", fail)
-                a.transport.add_peer(2, [b.url, c.url])
-                await until(lambda: dialed)
-            assert dialed[0] == b.url
-            a.transport.update_peer(2, [b.url])
-            await a.reach(b)
-
-    run(scenario())
+        with monkeypatch.context() as patch:
+            patch.setattr("raft.transport.peer.connect", fail)
+            a.transport.add_peer(2, [b.url, c.url])
+            await until(lambda: dialed)
+        assert dialed[0] == b.url
+        a.transport.update_peer(2, [b.url])
+        await a.reach(b)
 
 
-def test_update_peer_keeps_a_working_stream(run: Run) -> None:
+@virtual
+async def test_update_peer_keeps_a_working_stream() -> None:
     """The peer may learn only by that stream that it moves."""
-
-    async def scenario() -> None:
-        a, b, moved = Member(1), Member(2), Member(2)
-        async with cluster(a, b, moved, connect=False):
-            a.transport.add_peer(2, [b.url])
-            await a.reach(b)
-            since = a.transport.active_since(2)
-            a.transport.update_peer(2, [moved.url])
-            a.transport.update_peer(3, [b.url])
-            a.transport.send([heartbeat(1, 2, 4)])
-            await until(lambda: b.commits == [4])
-            assert a.transport.active_since(2) == since
-            await b.transport.stop()
-            await until(lambda: a.transport.active_since(2) not in (None, since))
-            a.transport.send([heartbeat(1, 2, 5)])
-            await until(lambda: moved.commits == [5])
-            assert a.transport.peer_ids == [2]
-
-    run(scenario())
+    a, b, moved = Member(1), Member(2), Member(2)
+    async with cluster(a, b, moved, connect=False):
+        a.transport.add_peer(2, [b.url])
+        await a.reach(b)
+        since = a.transport.active_since(2)
+        a.transport.update_peer(2, [moved.url])
+        a.transport.update_peer(3, [b.url])
+        a.transport.send([heartbeat(1, 2, 4)])
+        await until(lambda: b.commits == [4])
+        assert a.transport.active_since(2) == since
+        await b.transport.stop()
+        await until(lambda: a.transport.active_since(2) not in (None, since))
+        a.transport.send([heartbeat(1, 2, 5)])
+        await until(lambda: moved.commits == [5])
+        assert a.transport.peer_ids == [2]
 
 
-def test_update_peer_cancels_the_dial_backoff(run: Run) -> None:
-    async def scenario() -> None:
-        patient = replace(QUICK, first_backoff_seconds=3600, last_backoff_seconds=3600)
-        a, b = Member(1, tuning=patient), Member(2)
-        async with cluster(a, b, connect=False):
-            with socket.socket() as closed:
-                closed.bind(("127.0.0.1", 0))
-                a.transport.add_peer(2, [f"http://127.0.0.1:{closed.getsockname()[1]}"])
-                await until(lambda: a.transport._peers[2]._last_failure)
-            a.transport.update_peer(2, [b.url])
-            await a.reach(b)
-
-    run(scenario())
+@virtual
+async def test_update_peer_cancels_the_dial_backoff() -> None:
+    patient = replace(QUICK, first_backoff_seconds=3600, last_backoff_seconds=3600)
+    a, b = Member(1, tuning=patient), Member(2)
+    async with cluster(a, b, connect=False):
+        a.transport.add_peer(2, [DEAD_URL])
+        await until(lambda: a.transport._peers[2]._last_failure)
+        a.transport.update_peer(2, [b.url])
+        await a.reach(b)
 
 
 def test_peer_that_does_not_read_has_a_bounded_buffer(run: Run) -> None:
@@ -292,39 +268,36 @@ def test_peer_that_does_not_read_has_a_bounded_buffer(run: Run) -> None:
     run(scenario())
 
 
-def test_silent_connection_is_closed(run: Run) -> None:
-    async def scenario() -> None:
-        a = Member(1, tuning=replace(QUICK, tick_seconds=0.005, silent_ticks=3))
-        async with cluster(a, connect=False), stranger(take_nothing) as paused:
-            a.transport.add_peer(3, [paused])
-            await until(lambda: a.transport.active_since(3) is not None)
-            await until(lambda: a.unreachable)
-            assert a.unreachable == [3]
-
-    run(scenario())
+@virtual
+async def test_silent_connection_is_closed() -> None:
+    a = Member(1, tuning=replace(QUICK, tick_seconds=0.005, silent_ticks=3))
+    async with cluster(a, connect=False), stranger(take_nothing) as paused:
+        a.transport.add_peer(3, [paused])
+        await until(lambda: a.transport.active_since(3) is not None)
+        await until(lambda: a.unreachable)
+        assert a.unreachable == [3]
 
 
-def test_dial_without_a_response_times_out(run: Run) -> None:
+@virtual
+async def test_dial_without_a_response_times_out() -> None:
     """The kernel accepts connections for a stopped process."""
 
     async def say_nothing(_: asyncio.StreamReader, __: asyncio.StreamWriter) -> None:
         await asyncio.Event().wait()
 
-    async def scenario() -> None:
-        a = Member(1, tuning=replace(QUICK, dial_seconds=0.02))
-        async with cluster(a), stranger(say_nothing) as url:
-            a.transport.add_peer(3, [url])
-            peer, expected = (
-                a.transport._peers[3],
-                f"dial {url}: peer handshake timed out after 0.02 s",
-            )
-            await until(lambda: peer._failures > 2 and peer._last_failure == expected)
-            assert a.transport.active_since(3) is None
-
-    run(scenario())
+    a = Member(1, tuning=replace(QUICK, dial_seconds=0.02))
+    async with cluster(a), stranger(say_nothing) as url:
+        a.transport.add_peer(3, [url])
+        peer, expected = (
+            a.transport._peers[3],
+            f"dial {url}: peer handshake timed out after 0.02 s",
+        )
+        await until(lambda: peer._failures > 2 and peer._last_failure == expected)
+        assert a.transport.active_since(3) is None
 
 
-def test_stream_shorter_than_a_tick_counts_as_a_failure(run: Run) -> None:
+@virtual
+async def test_stream_shorter_than_a_tick_counts_as_a_failure() -> None:
     """Otherwise the peer would be dialed again without a wait."""
 
     async def hang_up(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -332,73 +305,62 @@ def test_stream_shorter_than_a_tick_counts_as_a_failure(run: Run) -> None:
         writer.write(answer())
         await writer.drain()
 
-    async def scenario() -> None:
-        a = Member(1)
-        async with cluster(a), stranger(hang_up) as url:
-            a.transport.add_peer(3, [url])
-            await until(lambda: a.transport._peers[3]._failures > 3)
-            assert set(a.unreachable) == {3}
-
-    run(scenario())
+    a = Member(1)
+    async with cluster(a), stranger(hang_up) as url:
+        a.transport.add_peer(3, [url])
+        await until(lambda: a.transport._peers[3]._failures > 3)
+        assert set(a.unreachable) == {3}
 
 
-def test_unknown_peer_is_dialed_at_its_advertised_urls(run: Run) -> None:
+@virtual
+async def test_unknown_peer_is_dialed_at_its_advertised_urls() -> None:
     """A follower with an old log must answer a leader that it does not know yet."""
-
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, b, connect=False):
-            # Started again, so that it knows its own URL and can say it.
-            await a.transport.stop()
-            await a.restart()
-            a.add(b)
-            await b.reach(a)
-            a.transport.send([heartbeat(1, 2, 3)])
-            await until(lambda: b.commits == [3])
-            b.transport.send([heartbeat(2, 1, 4)])
-            await until(lambda: a.commits == [4])
-            assert b.transport.peer_ids == []
-            await a.transport.stop()
-            await until(lambda: b.transport.stats(1) is None)
-            assert b.streams_lost == []
-
-    run(scenario())
+    a, b = Member(1), Member(2)
+    async with cluster(a, b, connect=False):
+        # Started again, so that it knows its own URL and can say it.
+        await a.transport.stop()
+        await a.restart()
+        a.add(b)
+        await b.reach(a)
+        a.transport.send([heartbeat(1, 2, 3)])
+        await until(lambda: b.commits == [3])
+        b.transport.send([heartbeat(2, 1, 4)])
+        await until(lambda: a.commits == [4])
+        assert b.transport.peer_ids == []
+        await a.transport.stop()
+        await until(lambda: b.transport.stats(1) is None)
+        assert b.streams_lost == []
 
 
-def test_unknown_peer_that_becomes_a_member_keeps_its_streams(run: Run) -> None:
+@virtual
+async def test_unknown_peer_that_becomes_a_member_keeps_its_streams() -> None:
     """The entry that adds a member may come from this very member."""
-
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, b, connect=False):
-            a.add(b)
-            await a.reach(b)
-            await until(lambda: b.transport.stats(1) is not None)
-            b.add(a)
-            await b.reach(a)
-            assert b.transport.peer_ids == [1]
-            assert b.streams_lost == a.streams_lost == []
-
-    run(scenario())
+    a, b = Member(1), Member(2)
+    async with cluster(a, b, connect=False):
+        a.add(b)
+        await a.reach(b)
+        await until(lambda: b.transport.stats(1) is not None)
+        b.add(a)
+        await b.reach(a)
+        assert b.transport.peer_ids == [1]
+        assert b.streams_lost == a.streams_lost == []
 
 
-def test_removed_peer_gets_only_earlier_messages(run: Run) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        async with cluster(a, b):
-            entries = [Entry(1, 1, NORMAL, bytes(1_000_000))]
-            a.transport.send([Envelope(1, 2, 1, Append(0, 0, 0, entries))])
-            a.transport.mark_removed([2])
-            a.transport.send([heartbeat(1, 2)])
-            await until(lambda: b.envelopes)
-            assert b.commits == []
-            assert a.transport.peer_ids == []
-            a.transport.add_peer(2, [b.url])
-            assert a.transport.peer_ids == []
-            await until(lambda: b.rejections)
-            assert (a.unreachable, a.streams_lost) == ([], [])
-
-    run(scenario())
+@virtual
+async def test_removed_peer_gets_only_earlier_messages() -> None:
+    a, b = Member(1), Member(2)
+    async with cluster(a, b):
+        entries = [Entry(1, 1, NORMAL, bytes(1_000_000))]
+        a.transport.send([Envelope(1, 2, 1, Append(0, 0, 0, entries))])
+        a.transport.mark_removed([2])
+        a.transport.send([heartbeat(1, 2)])
+        await until(lambda: b.envelopes)
+        assert b.commits == []
+        assert a.transport.peer_ids == []
+        a.transport.add_peer(2, [b.url])
+        assert a.transport.peer_ids == []
+        await until(lambda: b.rejections)
+        assert (a.unreachable, a.streams_lost) == ([], [])
 
 
 @pytest.mark.slow
@@ -422,34 +384,30 @@ def test_stop_closes_all_sockets_and_reports_nothing(run: Run) -> None:
     gc.collect()  # what was not closed warns, and warnings are errors
 
 
-def test_transport_that_never_started_can_be_stopped(run: Run) -> None:
-    async def scenario() -> None:
-        a = Member(1)
-        a.transport.add_peer(2, ["http://127.0.0.1:1"])
-        a.transport.send([heartbeat(1, 2), install(1, 2)])
-        await a.transport.stop()
-        assert asyncio.all_tasks() == {asyncio.current_task()}
-
-    run(scenario())
+@virtual
+async def test_transport_that_never_started_can_be_stopped() -> None:
+    a = Member(1)
+    a.transport.add_peer(2, ["http://127.0.0.1:1"])
+    a.transport.send([heartbeat(1, 2), install(1, 2)])
+    await a.transport.stop()
+    assert asyncio.all_tasks() == {asyncio.current_task()}
 
 
-def test_error_in_an_event_reaches_the_exception_handler(run: Run) -> None:
-    async def scenario() -> None:
-        a, b = Member(1), Member(2)
-        seen: list[object] = []
-        loop = asyncio.get_running_loop()
-        async with cluster(a, b):
-            loop.set_exception_handler(lambda _, context: seen.append(context.get("exception")))
+@virtual
+async def test_error_in_an_event_reaches_the_exception_handler() -> None:
+    a, b = Member(1), Member(2)
+    seen: list[object] = []
+    loop = asyncio.get_running_loop()
+    async with cluster(a, b):
+        loop.set_exception_handler(lambda _, context: seen.append(context.get("exception")))
 
-            def fail(_: object) -> None:
-                raise AssertionError("commit 5 beyond last 3")
+        def fail(_: object) -> None:
+            raise AssertionError("commit 5 beyond last 3")
 
-            b.on_envelopes = fail  # type: ignore[method-assign]
-            a.transport.send([heartbeat(1, 2)])
-            await until(lambda: seen)
-            assert str(seen[0]) == "commit 5 beyond last 3"
-
-    run(scenario())
+        b.on_envelopes = fail  # type: ignore[method-assign]
+        a.transport.send([heartbeat(1, 2)])
+        await until(lambda: seen)
+        assert str(seen[0]) == "commit 5 beyond last 3"
 
 
 async def take_nothing(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

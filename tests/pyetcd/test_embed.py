@@ -83,7 +83,11 @@ async def test_program_waits_for_a_quorum(tmp_path: Path) -> None:
     _, second = flags(tmp_path, ports, "b")
     async with Server(*first) as etcd, Client(url) as client:
         ready = asyncio.ensure_future(etcd.wait_ready())
-        await asyncio.sleep(0)
+        # A member that starts later and needs no other shows that there has been enough time.
+        alone_url, alone = flags(tmp_path, {"d": free_port()}, "d")
+        async with Server(*alone) as control, Client(alone_url) as other:
+            await control.wait_ready()
+            await other.set("/k", "v")
         assert not ready.done()
         async with Server(*second):
             await asyncio.wait_for(ready, 20)

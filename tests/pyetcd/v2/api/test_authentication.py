@@ -1,5 +1,7 @@
 """Password checks, sessions and permissions."""
 
+import gc
+
 import pytest
 
 from pyetcd.v2.api.sessions import read_credential
@@ -197,11 +199,25 @@ def test_oldest_session_is_discarded(monkeypatch):
 
 
 def test_sessions_contain_no_passwords():
-    world = world_with_joe()
-    status(world, "joe")
-    ((digest, session),) = world.guard.sessions._sessions.items()
-    assert len(digest) == 32
-    assert (session.name, session.password_hash) == ("joe", hash_of(b"pw-joe"))
+    """Nor do they contain a digest that is the same in every process, which is quick to crack."""
+    kept = []
+    for _ in range(2):
+        world = world_with_joe()
+        assert status(world, "joe") == 404
+        sessions = vars(world.guard.sessions)
+        own = [sessions[name] for name in sessions.keys() - {"users", "_passwords", "_audit"}]
+        kept.append(strings_in(own) - strings_in(world.guard.sessions.users.access_of("joe")))
+    # The stored hash is the only thing that depends on the password and not on a random key.
+    assert kept[0] & kept[1] == {"joe", hash_of(b"pw-joe")}
+
+
+def strings_in(value: object) -> set[str | bytes]:
+    """Return all strings that can be reached from an object, without entering classes."""
+    if isinstance(value, str | bytes):
+        return {value}
+    parts = [] if isinstance(value, type) else gc.get_referents(value)
+    keys = value if isinstance(value, dict) else []
+    return set().union(*map(strings_in, [*parts, *keys]))
 
 
 # ------------------------------------------------------------------------------ clients that go

@@ -3,7 +3,8 @@
     @virtual
     async def test_x(): ...
 
-It also fails if a callback raises an exception, which an event loop only logs.
+Like the public `virtual_time`, it fails a test that is still running after an hour. It also fails
+if a callback raises an exception, which an event loop only logs.
 """
 
 import asyncio
@@ -12,7 +13,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import ParamSpec, TypeVar
 
-from raft.testing import VirtualLoop
+from raft.testing import virtual_time
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -22,11 +23,11 @@ def virtual(test: Callable[P, Coroutine[None, None, T]]) -> Callable[P, T]:
     """Make a test of a coroutine function, which runs in a virtual loop."""
 
     @functools.wraps(test)
-    def run(*args: P.args, **kwargs: P.kwargs) -> T:
-        with asyncio.Runner(loop_factory=VirtualLoop) as runner, no_loose_errors(runner.get_loop()):
-            return runner.run(test(*args, **kwargs))
+    async def run(*args: P.args, **kwargs: P.kwargs) -> T:
+        with no_loose_errors(asyncio.get_running_loop()):
+            return await test(*args, **kwargs)
 
-    return run
+    return virtual_time(run)
 
 
 @contextmanager

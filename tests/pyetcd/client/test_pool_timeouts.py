@@ -106,14 +106,14 @@ async def test_stream_relies_on_tcp_keepalive_instead_of_a_timeout():
     pool = SlowPool(HEAD, b"a\n")
     lines = (await pool.ask(streams=True)).lines
     (stream,) = pool.streams
-    stream.seconds = 3600
+    stream.seconds = 1000
     assert await lines.next() == b"a"
     assert stream.has_keepalive
 
 
 @virtual
 async def test_long_poll_relies_on_tcp_keepalive_instead_of_a_timeout():
-    pool = SlowPool(HEAD, b"ok", receiving=3600)
+    pool = SlowPool(HEAD, b"ok", receiving=1000)
     assert (await pool.ask(waits=True)).body == b"ok"
     assert [stream.has_keepalive for stream in pool.streams] == [True]
 

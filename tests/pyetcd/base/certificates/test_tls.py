@@ -21,7 +21,12 @@ from pyetcd.base.certificates.clients import system_context
 from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.base.certificates.files import CIPHERS, SelfSigned, TlsFiles, TlsProtocol
 from pyetcd.base.certificates.self_signed import create_if_needed
-from pyetcd.base.certificates.tls import RENEW_SECONDS, Certificates, certificate_serial
+from pyetcd.base.certificates.tls import (
+    REMIND_SECONDS,
+    RENEW_SECONDS,
+    Certificates,
+    certificate_serial,
+)
 from pyetcd.client.v2 import tls_context
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.testing.certificates import Authority
@@ -612,10 +617,12 @@ def test_expired_certificate_bundled_with_its_key_is_reported_once(
 async def test_warning_of_an_expired_certificate_is_repeated_daily(
     expiring, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("pyetcd.base.certificates.tls.RENEW_SECONDS", 3600)
+    # A second stands for an hour.
+    monkeypatch.setattr("pyetcd.base.certificates.tls.RENEW_SECONDS", 1)
+    monkeypatch.setattr("pyetcd.base.certificates.tls.REMIND_SECONDS", REMIND_SECONDS / 3600)
     certificates = Certificates(TlsFiles(*expiring(datetime.timedelta(days=-1))))
     certificates.start()
-    await asyncio.sleep(2.5 * 86400)
+    await asyncio.sleep(2.5 * 24)
     certificates.stop()
     assert caplog.text.count("has expired") == 3
 

@@ -7,10 +7,24 @@ neither depends on the server. `testing` provides servers for tests.
 """
 
 import sys
+from importlib import import_module
+from typing import TYPE_CHECKING
 
 from pyetcd.moved import Hook as _Hook
 
 sys.meta_path.append(_Hook())
+
+if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+    def __getattr__(name: str) -> object:
+        """Explain a missing name to the users of another `pyetcd`, which this one has replaced."""
+        reason = ""
+        try:
+            import_module("pyetcd.base.system.installation")
+        except ImportError as conflict:
+            reason = f": {conflict}"
+        raise AttributeError(f"module 'pyetcd' has no attribute {name!r}{reason}")
+
 
 if sys.flags.optimize:
     try:

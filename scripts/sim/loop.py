@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
+from functools import partial
 from math import ceil
 from typing import Any, TypeVarTuple
 
@@ -34,15 +35,16 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
         handle = asyncio.TimerHandle(self.time() + delay, callback, args, self, context)
-
-        def fire() -> None:
-            if not handle.cancelled():
-                with running(self):
-                    callback(*args)
-
         # Round up, because a timer that fires too early would be rescheduled endlessly.
-        self._process.later(max(ceil(delay * SECOND), 0), fire)
+        self._process.later(
+            max(ceil(delay * SECOND), 0), partial(self._fire, handle, callback, args)
+        )
         return handle
+
+    def _fire(self, handle: asyncio.Handle, callback: Callable[..., object], args: Any) -> None:
+        if not handle.cancelled():
+            with running(self):
+                callback(*args)
 
     def call_soon(
         self,
@@ -75,7 +77,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         return False
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """Do nothing, because `fire` checks for cancellation."""
+        """Do nothing, because `_fire` checks for cancellation."""
 
 
 @contextmanager

@@ -62,7 +62,10 @@ def test_the_documented_number_of_watch_streams_with_deadlines_fits():
         wire.send(b"".join(map(watch_stream, range(1, count + 1))))
         cluster.run(0.1)
         wire.transport.sent.clear()
-        allocated = tracemalloc.get_traced_memory()[0]
+        # The simulator queues each timer a second time, unlike a real event loop.
+        simulator = tracemalloc.Filter(inclusive=False, filename_pattern="*/raft/sim/*")
+        traces = tracemalloc.take_snapshot().filter_traces([simulator]).traces
+        allocated = sum(trace.size for trace in traces)
     finally:
         tracemalloc.stop()
     charged = budget.used - before

@@ -155,9 +155,13 @@ class _Verification:
             start = max(
                 first.name.time, (first.summary.position.time + offset) // _SECOND if offset else 0
             )
+            is_dated = bool(first.summary.offset)
             for file in intact:
                 if file.first_index <= reached + 1 <= file.last.index:
                     offsets, reached = self._offsets[file], file.last.index
+                    if offsets and not is_dated:
+                        # A restore dates the entries up to here by their shipment, however late.
+                        start, is_dated = max(start, math.floor(self._shipped_at[file])), True
                     # Like a restore, date the last entry by the offset that precedes it.
                     earlier = [value for index, value in offsets.items() if index < reached]
                     offset = earlier[-1] if earlier else offset

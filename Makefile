@@ -71,7 +71,7 @@ Simulations and faults (tests/faults.md)
   mutants            check that the simulators find known bugs
   mutation-test      print small changes that the tests miss
 
-Measurements (docs/performance.md)
+Measurements (docs/reference/performance.md)
   bench              measure speed; ETCD=PATH also measures etcd
   scoreboard         measure memory under overload
 
@@ -307,7 +307,7 @@ mutation-test: $(TOOLS)
 	$(BIN)/python -m tests.mutants.modules $(or $(ARGS),raft pyetcd --sample 200)
 
 # Measures the installed wheel, and draws build/scaling.png. `make bench ETCD=/path/to/etcd` also
-# measures a real etcd. See docs/performance.md.
+# measures a real etcd. See docs/reference/performance.md.
 BESIDE := $(if $(ETCD),--etcd $(ETCD))
 bench: $(WHEEL)
 	build/wheel/bin/python $(PIP) 'pyetcd-server[bench]'

@@ -1,4 +1,4 @@
-# Three members on one machine; see docs/containers.md. They use no TLS, so publish their ports only
+# Three members on one machine; see docs/other-setups/kubernetes.md. They use no TLS, so publish their ports only
 # on 127.0.0.1, and attach only containers that you trust to their network.
 name: pyetcd
 

@@ -1,7 +1,7 @@
 """Keeps the import paths and logger names of earlier releases working after code has moved.
 
 A module needs a row only if a release up to 1.5 had it. Later modules are internal, apart from the
-public ones that docs/upgrades.md lists, which stay where they are.
+public ones that docs/operate/upgrades.md lists, which stay where they are.
 """
 
 import os

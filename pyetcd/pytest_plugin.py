@@ -1,4 +1,4 @@
-"""pytest fixtures that provide etcd servers. docs/testing.md shows how to use them.
+"""pytest fixtures that provide etcd servers. docs/use/testing.md shows how to use them.
 
 The rest of pyetcd is imported only if a test uses a fixture, so other suites are not slowed down.
 Fixtures are annotated with `Generator`, the only type from which editors infer a fixture's value.

@@ -26,7 +26,7 @@ runs a counter on a single server:
             return await server.propose(b"5")
 
 `BlockingServer` runs a `Server` for programs without asyncio. `raft.objects` provides replicated
-dictionaries, counters, queues and locks. docs/raft-library.md covers multiple servers, reads,
+dictionaries, counters, queues and locks. raft/README.md covers multiple servers, reads,
 testing and membership changes.
 
 **2. `Node`** is for programs with thousands of concurrent requests, such as pyetcd. It does not
@@ -288,7 +288,6 @@ if not TYPE_CHECKING:  # Type checkers would accept any name if they saw `__geta
             return globals()[name]
         if name in _MOVED:
             raise ImportError(
-                f"raft.{name} of release 0.1 was replaced by {_MOVED[name]};"
-                " see docs/raft-library.md"
+                f"raft.{name} of release 0.1 was replaced by {_MOVED[name]}; see raft/README.md"
             )
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

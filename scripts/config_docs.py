@@ -10,7 +10,7 @@ import click
 
 from scripts.references import commands, flags, metrics
 
-DOCS = Path(__file__).parents[1] / "docs"
+REFERENCE = Path(__file__).parents[1] / "docs" / "reference"
 PAGES = {"configuration.md": flags, "commands.md": commands, "metrics.md": metrics}
 MARKER = "<!-- `make docs` generates the rest of this page from the code. -->\n"
 
@@ -19,7 +19,7 @@ MARKER = "<!-- `make docs` generates the rest of this page from the code. -->\n"
 @click.option("--check", is_flag=True, help="Write nothing; fail if a page is outdated.")
 def main(check: bool) -> None:
     for name, generator in PAGES.items():
-        page = DOCS / name
+        page = REFERENCE / name
         current = page.read_text(encoding="utf-8")
         introduction = current[: current.index(MARKER)]
         text = introduction + MARKER + "".join(f"\n{block}\n" for block in generator.blocks())

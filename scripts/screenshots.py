@@ -1,4 +1,4 @@
-"""Makes the pictures in docs/ui.md, from the web page of a local cluster with some keys.
+"""Makes the pictures in docs/use/ui.md, from the web page of a local cluster with some keys.
 
 It needs Playwright, and Chromium as `chromium`.
 """

@@ -38,7 +38,7 @@ tls:
 # A Secret with root's password in the key `password`, without a final newline. By default, the
 # chart generates the Secret RELEASE-root. The password applies only when the cluster is first
 # created. If you change it with `etcdctl user passwd`, update the Secret too, or scaling fails.
-# docs/users.md explains how to change the v2 API's copy as well.
+# docs/reference/v2-api.md explains how to change the v2 API's copy as well.
 rootPasswordSecret: ""
 
 backup:
@@ -49,7 +49,7 @@ backup:
 # An existing service account, for example one with an IAM role for the bucket.
 serviceAccountName: ""
 
-# Other settings from docs/configuration.md, as strings: quote them, or use --set-string.
+# Other settings from docs/reference/configuration.md, as strings: quote them, or use --set-string.
 env:
   ETCD_ENABLE_V2: "false"
   ETCD_AUDIT_LOG: "true"

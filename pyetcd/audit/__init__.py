@@ -1,4 +1,4 @@
-"""The audit log, which records who did what. docs/audit.md describes it for users.
+"""The audit log, which records who did what. format.md describes its records.
 
     classes.py   the audit classes, one of which every v3 method and v2 route declares
     log.py       turns events into JSON lines

@@ -58,6 +58,6 @@ if not TYPE_CHECKING:  # Type checkers would accept any name if they saw `__geta
         if name in _MOVED:
             raise ImportError(
                 f"pyetcd.client.{name} has moved to pyetcd.client.v2, the client of etcd's v2 API;"
-                " see docs/v2-api.md"
+                " see docs/reference/v2-api.md"
             )
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

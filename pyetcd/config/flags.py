@@ -1,7 +1,7 @@
 """The table of pyetcd's own flags and etcd's flags (2.3.8 to 3.7), with their support levels.
 
-The parser, the environment variables, `--help-all` and docs/configuration.md are all derived from
-this table. `pyetcd.config.config` holds the rules that involve several flags.
+The parser, the environment variables, `--help-all` and the manual's list of flags are all derived
+from this table. `pyetcd.config.config` holds the rules that involve several flags.
 
 A flag that protects data or connections is either implemented or rejected. Other flags that do not
 apply to pyetcd are accepted with a warning.
@@ -86,7 +86,7 @@ class Flag(NamedTuple):
 
     @property
     def description(self) -> str:
-        """The description shown in the help and in docs/configuration.md."""
+        """The description shown in the help and in docs/reference/configuration.md."""
         match self.support:
             case Support.WORKS:
                 return f"{self.about[0].upper()}{self.about[1:]}."

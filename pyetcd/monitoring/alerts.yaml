@@ -1,5 +1,5 @@
 # Alerts for Prometheus about members and proxies of pyetcd, and mostly also those of etcd. The job in
-# scrape_configs must have a name with "etcd". docs/monitoring.md says what to do about each alert.
+# scrape_configs must have a name with "etcd". docs/operate/monitoring.md says what to do about each alert.
 groups:
   - name: etcd
     rules:

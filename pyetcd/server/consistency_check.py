@@ -48,7 +48,7 @@ class Diverged(Exception):
             f"the state of this member at entry {raft_index} (digest {own:08x}) is not that of the "
             f"majority ({others:08x}): its memory or its files are damaged, or pyetcd has a bug. "
             "Restart the member; if this happens again, remove the member and add it again with an "
-            "empty data directory, see docs/recovery.md"
+            "empty data directory, see docs/operate/recovery.md"
         )
         self.raft_index = raft_index
 

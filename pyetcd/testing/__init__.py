@@ -7,7 +7,7 @@
     with Cluster(3) as cluster:
         cluster.leader.kill()
 
-`pyetcd.pytest_plugin` provides pytest fixtures. See docs/testing.md for examples.
+`pyetcd.pytest_plugin` provides pytest fixtures. See docs/use/testing.md for examples.
 """
 
 import pyetcd.base.system.installation  # noqa: F401 (checks it)

@@ -13,7 +13,7 @@ Reading order:
    `leadership_transfer.py` are the building blocks that the roles use.
 5. `invariants.py` lists the invariants, which the tests and the simulation check after each step.
 
-For an introduction to the concepts, with commands that you can try, see docs/learn-raft.md.
+For an introduction to the concepts, with commands that you can try, see raft/lab/learn-raft.md.
 
 "Thesis" means Ongaro, "Consensus: Bridging Theory and Practice", Stanford 2014.
 """

@@ -1,6 +1,6 @@
 """An interactive lab that runs real Raft servers in a terminal. Run `python -m raft.lab`.
 
-docs/learn-raft.md uses it to teach Raft, and the consensus core's tests use it too.
+raft/lab/learn-raft.md uses it to teach Raft, and the consensus core's tests use it too.
 
 - `cluster` defines the commands, such as `deliver 1 2`, and their output. Start reading there.
 - `server` is a single server with an in-memory disk.

@@ -1,6 +1,6 @@
 """A complete Raft server with its own storage and transport, which returns each proposal's result.
 
-`Server` is the main entry point to `raft` as a library; see docs/raft-library.md. Programs with
+`Server` is the main entry point to `raft` as a library; see raft/README.md. Programs with
 thousands of concurrent requests can avoid the cost of a future per proposal by using `Node`,
 `DiskStorage` and `Transport` directly, as pyetcd does.
 """

@@ -11,7 +11,7 @@
             assert await cluster.servers[2].propose(b"1") == 6
 
 The servers run the production code; only their clocks, disks, network and threads are simulated.
-Idle time is skipped, so a minute takes a fraction of a second. See docs/raft-library.md.
+Idle time is skipped, so a minute takes a fraction of a second. See raft/README.md.
 
 - `virtual_time` runs a test in `VirtualLoop`.
 - `cluster` starts the servers and injects faults.

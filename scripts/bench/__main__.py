@@ -1,7 +1,7 @@
 """Measures members beside a real etcd, and `raft.Node`.
 
-Prints the tables of docs/performance.md. The members and the clients share the processors, so
-compare only results of the same machine. `PYETCD_COMMAND` names another server instead of pyetcd.
+Prints the tables of docs/reference/performance.md. The members and clients share the processors,
+so compare only results of the same machine. `PYETCD_COMMAND` names another server to measure.
 """
 
 import argparse

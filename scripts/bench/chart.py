@@ -1,4 +1,4 @@
-"""Draws the README's throughput chart from the v3 table in docs/performance.md."""
+"""Draws the README's throughput chart from the v3 table in docs/reference/performance.md."""
 
 from pathlib import Path
 from typing import Final
@@ -19,7 +19,8 @@ COLORS: Final = {"compiled": "#0969da", "uncompiled": "#afb8c1"}
 
 def ratios(build: str) -> list[float]:
     """Return the throughput of a build as a multiple of etcd's, for each of `ROWS`."""
-    lines = (DOCS / "performance.md").read_text().partition("\n## Throughput\n")[2].splitlines()
+    page = (DOCS / "reference" / "performance.md").read_text()
+    lines = page.partition("\n## Throughput\n")[2].splitlines()
     header, *rows = [
         [cell.strip() for cell in line.split("|")] for line in lines if line[:1] == "|"
     ]

@@ -1,4 +1,4 @@
-"""Measures what keys, watches and leases cost a member, for the table in docs/limits.md.
+"""Measures what keys, watches and leases cost a member, for the table in docs/reference/limits.md.
 
 Each row has a new member. Its memory is that of the process.
 """

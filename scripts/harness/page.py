@@ -4,8 +4,8 @@ A block of `sh` runs in the reader's own terminal, and every command in it must 
 first line is `# In terminal NAME:`, it runs in that terminal, and the reader does not wait for its
 end. With `, after Ctrl-C`, the reader first interrupts the program that runs there; with
 `: press Ctrl-C`, that is all. `# In terminals a, b` names several terminals. The manuals of earlier
-releases write `# terminal NAME`. A block of `python` runs in one `python -m asyncio`, and may not
-raise.
+releases write `# terminal NAME`. The reader also obeys "press Ctrl-C in terminal NAME" between the
+blocks. A block of `python` runs in one `python -m asyncio`, and may not raise.
 
 A block of `text` has lines that the block before it printed. If its first line is
 `# Output in terminal NAME:`, the reader waits until that terminal shows them. `…` stands for any
@@ -28,7 +28,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-_BLOCK: Final = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+_DOCS: Final = Path(__file__).parents[2] / "docs"
+_BLOCK: Final = re.compile(
+    r"^```(\w+)\n(.*?)^```$|[Pp]ress Ctrl-C in terminal (\w+)", re.MULTILINE | re.DOTALL
+)
 _TERMINAL: Final = re.compile(
     r"# (?:In |Output in )?terminals? (\w+(?:, \w+)*?)(, after Ctrl-C|: press Ctrl-C)?:?\n"
 )
@@ -63,11 +66,19 @@ class Block:
     text: str
 
 
+def manual_page(name: str) -> str:
+    """Return the page of the manual with this file name, from whichever folder has it."""
+    (path,) = _DOCS.rglob(name)
+    return path.read_text()
+
+
 def blocks(guide: str) -> list[Block]:
     """Return all code blocks of a page, in order."""
     found = []
     for match in _BLOCK.finditer(guide):
-        language, text = match.groups()
+        language, text, interrupted = match.groups()
+        if interrupted:
+            language, text = "sh", f"# In terminal {interrupted}: press Ctrl-C\n"
         place = _TERMINAL.match(text)
         names, ctrl_c = (place[1], place[2] is not None) if place else ("", False)
         text = text[place.end() :] if place else text

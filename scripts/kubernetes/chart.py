@@ -7,21 +7,16 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-from scripts.harness.page import blocks
+from scripts.harness.page import blocks, manual_page
 from scripts.harness.real_etcd import ETCDCTL as REAL_ETCDCTL
 from scripts.kubernetes.api import Api, wait_for
 from scripts.kubernetes.host import ROOT, Host
 from scripts.kubernetes.kubelet import NAMESPACE, OBJECTS, Kubelet
 
-
-def recipes(page: str) -> list[str]:
-    found = blocks((ROOT / "docs" / page).read_text())
-    return [block.text for block in found if "deploy/chart" in block.text]
-
-
-INSTALL, SCALE_UP, ENABLE_BACKUPS = recipes("containers.md")
-FORCE_NEW_CLUSTER, ADD_MEMBERS = recipes("recovery.md")
-(RESTORE,) = recipes("restore.md")
+_BLOCKS: Final = blocks(manual_page("kubernetes.md"))
+INSTALL, SCALE_UP, ENABLE_BACKUPS, RESTORE, FORCE_NEW_CLUSTER, ADD_MEMBERS = (
+    block.text for block in _BLOCKS if "deploy/chart" in block.text
+)
 UPGRADE: Final = "helm upgrade etcd deploy/chart --reset-then-reuse-values --wait"
 SERVICE: Final = f"https://etcd-client.{NAMESPACE}.svc:2379"
 CA: Final = "/etc/pyetcd/tls/ca.crt"

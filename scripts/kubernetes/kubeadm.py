@@ -4,11 +4,11 @@ import secrets
 import shutil
 from typing import Final
 
-from scripts.harness.page import blocks
+from scripts.harness.page import blocks, manual_page
 from scripts.kubernetes.api import Api, wait_for
-from scripts.kubernetes.host import ROOT, Host
+from scripts.kubernetes.host import Host
 
-_BLOCKS: Final = blocks((ROOT / "docs" / "containers.md").read_text().partition("kubeadm\n")[2])
+_BLOCKS: Final = blocks(manual_page("kubernetes.md").partition("kubeadm\n")[2])
 PATCH, STOP_API_SERVER, SAVE_SNAPSHOT, REPLACE_MEMBER = (block.text for block in _BLOCKS)
 PATCHES: Final = "--patches=/etc/kubernetes/patches"
 # The phases that need a real kubelet or container runtime.

@@ -1,4 +1,4 @@
-"""The sections of docs/commands.md, from the help of pyetcd, pyetcdctl and etcdutl."""
+"""The sections of docs/reference/commands.md, from the help of pyetcd, pyetcdctl and etcdutl."""
 
 import inspect
 import re
@@ -53,7 +53,7 @@ def blocks() -> Iterator[str]:
 
     yield "## etcdutl"
     yield (
-        "`etcdutl` is installed with [etcd's command names](install.md#use-etcds-command-names)."
+        "`etcdutl` is installed with [etcd's command names](../start/install.md#other-options)."
         " It works on backups and on the files of a stopped member. Its global flags are these:"
     )
     yield _flag_list(etcdutl)

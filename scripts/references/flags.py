@@ -1,4 +1,4 @@
-"""The sections of docs/configuration.md, from the table of flags."""
+"""The sections of docs/reference/configuration.md, from the table of flags."""
 
 from collections.abc import Callable, Iterable, Iterator
 

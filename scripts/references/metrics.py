@@ -1,4 +1,4 @@
-"""The sections of docs/metrics.md, from a member with its optional features turned on."""
+"""The sections of docs/reference/metrics.md, from a member with its optional features turned on."""
 
 import logging
 import re

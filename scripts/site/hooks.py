@@ -54,7 +54,7 @@ def flag_sections(table: re.Match[str]) -> str:
 
 def on_page_content(html: str, page: Page, **_: object) -> str:
     """Rank the errors and the metrics higher, since the search penalizes their long tables."""
-    if page.file.src_uri in ("errors.md", "metrics.md"):
+    if page.file.src_uri in ("reference/errors.md", "reference/metrics.md"):
         page.meta["search"] = {"boost": 3}
     return html
 
@@ -67,7 +67,7 @@ def on_post_build(config: MkDocsConfig) -> None:
 
 def linked_files() -> Iterator[Path]:
     """Yield the files outside `docs` that the manual links to, directly or through other pages."""
-    pages = [*DOCS.glob("*.md")]
+    pages = [*DOCS.rglob("*.md")]
     seen = set(pages)
     for page in pages:
         for link in LINK.findall(page.read_text()):

@@ -58,59 +58,50 @@ markdown_extensions:
 not_in_nav: /repository/
 nav:
   - index.md
-  - Tutorials:
+  - Start:
+      - start/install.md
       - Quick start: repository/README.md
-      - first-steps.md
-      - service-tutorial.md
-      - testing.md
-      - v3-api.md
-      - learn-raft.md
-      - more-raft.md
-  - Write applications:
-      - python-client.md
-      - python-connections.md
-      - locks.md
-      - pyetcdctl.md
-      - ui.md
-      - raft-library.md
-  - Set up a cluster:
-      - install.md
-      - deploy.md
-      - containers.md
-      - operations.md
-      - tls-by-hand.md
-      - migration.md
-  - Operate a cluster:
-      - maintenance.md
-      - monitoring.md
-      - members.md
-      - upgrades.md
-      - users.md
-      - tls.md
-      - audit.md
-      - backups.md
-      - restore.md
-      - recovery.md
+      - start/first-steps.md
+      - start/service-tutorial.md
+      - start/concepts.md
+  - Use:
+      - use/python-client.md
+      - use/locks.md
+      - use/testing.md
+      - use/pyetcdctl.md
+      - use/ui.md
+      - use/other-clients.md
+  - Operate:
+      - operate/deploy.md
+      - operate/maintenance.md
+      - operate/upgrades.md
+      - operate/users.md
+      - operate/tls.md
+      - operate/security.md
+      - operate/backups.md
+      - operate/monitoring.md
+      - operate/recovery.md
+  - Other setups:
+      - other-setups/kubernetes.md
+      - other-setups/by-hand.md
+      - other-setups/proxies.md
+      - other-setups/migration.md
   - Reference:
-      - configuration.md
-      - commands.md
-      - metrics.md
-      - limits.md
-      - errors.md
-      - compatibility.md
-      - v2-api.md
-      - glossary.md
+      - reference/limits.md
+      - reference/errors.md
+      - reference/compatibility.md
+      - reference/performance.md
+      - reference/verification.md
+      - reference/v2-api.md
+      - reference/configuration.md
+      - reference/commands.md
+      - reference/metrics.md
       - api/client.md
       - api/client-v2.md
       - api/testing.md
-      - api/raft.md
       - repository/CHANGELOG.md
-  - Explanation:
-      - data-model.md
-      - network.md
-      - security.md
-      - performance.md
-      - verification.md
-      - decisions.md
-      - repository/ARCHITECTURE.md
-      - repository/CONTRIBUTING.md
+  - Raft:
+      - repository/raft/README.md
+      - repository/raft/lab/learn-raft.md
+      - repository/raft/lab/more-raft.md
+      - api/raft.md

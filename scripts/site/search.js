@@ -28,9 +28,8 @@ const respond = postMessage.bind(self);
 /** Returns whether a section is for pyetcd's developers, or about Raft although the query is not. */
 function isOffTopic(section, query) {
   const page = section.location.split("#")[0];
-  if (page.startsWith("repository/")) return !/^repository\/(index|SECURITY)\./.test(page);
-  if (page.includes("raft")) return !/\braft\b/.test(query);
-  return page === "decisions.html";
+  if (/raft(\/index)?\.html$/.test(page)) return !/\braft\b/.test(query);
+  return page.startsWith("repository/") && !/^repository\/(index|SECURITY)\./.test(page);
 }
 
 /** Returns the priority of a section, which counts for more than any difference in score. */

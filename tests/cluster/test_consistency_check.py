@@ -28,7 +28,7 @@ def test_member_with_wrong_value_exits_and_recovers(tmp_path: Path) -> None:
             wait_for(lambda: len(load) > 2 * BLOCK_ENTRIES, 60, "two blocks of entries")
             assert wrong.wait_exit() == 1
         assert "is not that of the majority" in wrong.log
-        assert "see docs/recovery.md" in wrong.log
+        assert "see docs/operate/recovery.md" in wrong.log
         wrong.command = COMMAND
         cluster.start()
         cluster.wait_agreed()

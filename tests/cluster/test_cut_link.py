@@ -6,15 +6,14 @@ import pytest
 
 from pyetcd.client import Client
 from pyetcd.ctl.main import run
-from scripts.harness.page import blocks, missing_lines
+from scripts.harness.page import manual_page, missing_lines
 from scripts.harness.processes import wait_for
 from tests.cluster.cables import cabled_cluster
-from tests.docs.manual import ROOT
 
 pytestmark = pytest.mark.slow
 
 PATIENCE_SECONDS = 40
-[DOCUMENTED_REPORT] = blocks((ROOT / "docs" / "network.md").read_text())
+[DOCUMENTED_WARNING] = re.findall(r"warning: The link .*", manual_page("monitoring.md"))
 
 
 def metric(member, name):
@@ -82,7 +81,7 @@ def test_follower_serves_through_a_relay_that_stays_until_the_link_is_repaired(c
             report = capsys.readouterr().out
             assert warning in report
             if len(cut) == 2:
-                assert not missing_lines(DOCUMENTED_REPORT.text, report, is_sample=True)
+                assert not missing_lines(DOCUMENTED_WARNING, report, is_sample=True)
                 follower.kill()
                 follower.start()
                 follower.wait_serving()

@@ -11,7 +11,7 @@ from scripts.harness.small_disk import MEGABYTES, fill_log, small_disk
 from tests.cluster.clocks import LIBFAKETIME, Clocks
 from tests.cluster.tls import Files, secured
 
-PAGE = Path(__file__).parents[2] / "docs" / "errors.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "errors.md"
 # A clock without a battery begins in 1970, and the certificates of the tests in 2000.
 FORTY_YEARS = 40 * 365 * 86_400
 

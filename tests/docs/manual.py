@@ -5,16 +5,19 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from scripts.harness.page import Reader, blocks, missing_lines
+from scripts.harness.page import Reader, blocks, manual_page, missing_lines
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
-CLUSTER, _, PROXIES = (ROOT / "docs" / "operations.md").read_text().partition("\n## Proxies")
+# Configures and starts three members by hand, in the terminals 1 to 3
+CLUSTER = manual_page("by-hand.md").partition("\n## Run as a systemd service")[0]
+# Starts the single server on which many examples run
+SERVER = "```sh\n# In terminal member:\npyetcd\n```\n```sh\npyetcdctl health --wait\n```\n"
 
 
 def sections(page: str) -> dict[str, str]:
-    """Return the sections of a page in `docs` by their headings, without their subsections."""
-    parts = re.split(r"\n###? ", (ROOT / "docs" / page).read_text())
+    """Return the sections of a page by their headings, without their subsections."""
+    parts = re.split(r"\n###? ", manual_page(page))
     return {part.partition("\n")[0]: part for part in parts}
 
 

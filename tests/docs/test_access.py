@@ -3,8 +3,6 @@
 import json
 import re
 import shutil
-import tempfile
-import time
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import urlopen
@@ -12,15 +10,14 @@ from urllib.request import urlopen
 import pytest
 
 from scripts.harness.init_cluster import InitCluster
-from scripts.harness.page import Reader, blocks
+from scripts.harness.page import Reader, blocks, manual_page
 from scripts.harness.processes import free_port, wait_for
 from tests.docs.administrator import HEALTHY
-from tests.docs.manual import CLUSTER, ROOT, unnoticed
+from tests.docs.manual import ROOT, sections
 from tests.support.other_servers import listening
 
 pytestmark = pytest.mark.timeout(240)
 
-OTHER_CLUSTERS = "\n## Authentication on other clusters"
 # The members run on this machine and at other ports, and read their folders without `apply`.
 STAND_INS = """```sh
 export XDG_CONFIG_HOME=$PWD/../../config
@@ -66,14 +63,11 @@ def scrape(configuration: str, cluster: InitCluster, directory: Path) -> None:
 def test_pages_work_on_the_recommended_cluster(
     init_reader: Reader, init_cluster: InitCluster, tmp_path: Path
 ) -> None:
-    users, audit, ui, monitoring = (
-        (ROOT / "docs" / name).read_text()
-        for name in ("users.md", "audit.md", "ui.md", "monitoring.md")
-    )
+    users, ui, monitoring = map(manual_page, ("users.md", "ui.md", "monitoring.md"))
     reader, (first, _, last) = init_reader, init_cluster.members
-    reader.read(STAND_INS + users.partition(OTHER_CLUSTERS)[0])
+    reader.read(STAND_INS + users)
     reader.read('```sh\npyetcdctl --user "root:$(cat root-password)" user list\n```\n')
-    reader.read(audit)
+    reader.read(sections("security.md")["Audit log"])
     ui = ui.replace("```sh\npyetcdctl ui\n", "```sh\n# terminal ui\npyetcdctl ui --no-browser\n")
     reader.read(ui.replace("```output\n", "```output\n# terminal ui\n"))
 
@@ -81,7 +75,7 @@ def test_pages_work_on_the_recommended_cluster(
     monitoring = re.sub(r"http://[\d.]+:2381", metrics, monitoring)
     monitoring = monitoring.replace("https://10.0.0.1:2379", first.client_url)
     healthy, degraded, probes, metrics_port, load = re.split(
-        "If something is wrong,|### Check the health from|Many load balancers|## Find the busiest",
+        "If something is wrong,|### Check the health from|The client port rejects|## Diagnose slow",
         monitoring,
     )
     reader.read(healthy.replace("\npyetcdctl health\n", f"\n{HEALTHY}\n") + probes)
@@ -105,7 +99,7 @@ def test_pages_work_on_the_recommended_cluster(
 
 def test_runbook_covers_every_alert() -> None:
     alerts = re.findall(r"- alert: (\w+)", (ROOT / "pyetcd/monitoring/alerts.yaml").read_text())
-    rows = re.findall(r"^\| (`.*?) \|", (ROOT / "docs/monitoring.md").read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| (`.*?) \|", manual_page("monitoring.md"), re.MULTILINE)
     assert len(alerts) > 20
     assert {alert for alert in alerts if f"`{alert}`" not in "".join(rows)} == set()
 
@@ -114,127 +108,13 @@ def test_runbook_covers_every_alert() -> None:
 def test_certificates_are_listed_renewed_and_revoked(
     reader: Reader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """This has no machines; `test_maintenance.py` runs `apply`, and compares its plan."""
+    """This has no machines; `test_maintenance.py` runs `apply`."""
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
-    page = (ROOT / "docs" / "tls.md").read_text()
+    page = manual_page("tls.md")
     reader.read("""```sh
 pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3
 cd cluster/admin
 pyetcd init client app
 ```
 """)
-    page = re.sub(r"```output\nPlan:[^`]*```", "", page)
     reader.read(page.replace("\npyetcd apply", "\n: pyetcd apply"))
-
-
-@pytest.mark.slow
-def test_enabling_authentication_is_transparent_to_clients_with_credentials(reader: Reader) -> None:
-    page = (ROOT / "docs" / "users.md").read_text().partition(OTHER_CLUSTERS)[2]
-    start, steps = page.split("**1. ")
-    reader.read(f"{start}\n```sh\npyetcdctl cluster-health --wait\n```\n")
-    with unnoticed(reader, members=1):
-        reader.read(steps, alone=True)
-
-
-@pytest.mark.slow
-def test_documented_procedure_resets_a_lost_root_password(reader: Reader) -> None:
-    page = (ROOT / "docs" / "users.md").read_text().partition("### Reset a lost root password")[2]
-    commands = re.findall(r"^    (.*)$", page.partition("\n## ")[0], re.MULTILINE)
-    tls = (ROOT / "docs" / "tls-by-hand.md").read_text()
-    reader.read(CLUSTER, alone=True)
-    reader.read(f"""```sh
-{blocks(tls)[0].text}pyetcdctl user add root:forgotten
-pyetcdctl auth enable
-cat >> infra0.env <<END
-{blocks(page)[0].text}END
-```
-```sh
-# In terminal infra0, after Ctrl-C:
-env $(cat infra0.env) pyetcd
-```
-```sh
-until curl -f http://127.0.0.1:2379/readyz; do sleep 0.2; done
-{commands[0]}
-echo new | {commands[1]} --interactive=false
-pyetcdctl --endpoints=127.0.0.2:2379 --user root:new put k v
-```
-""")
-
-
-@pytest.mark.slow
-def test_documented_certificate_rotation_is_transparent_to_clients(
-    reader: Reader, tmp_path: Path
-) -> None:
-    reader.read(CLUSTER, alone=True)
-    page = (ROOT / "docs" / "tls-by-hand.md").read_text()
-    start, members, _, peers, authority = re.split("\n###? (?=Step|Rotate)", page)
-    peers, rest = peers.split("\n## ", 1)
-    authority = authority.partition("\n## ")[0]
-
-    def change_each(steps: str) -> None:
-        for number in range(3):
-            name, url = f"infra{number}", f"127.0.0.{number + 1}:2380"
-            reader.read(steps.replace("infra0", name).replace("127.0.0.1:2380", url))
-
-    def copy_to_program() -> None:
-        """Bring the files to the other machine, where the program runs, in one step."""
-        copy = Path(tempfile.mkdtemp(dir=tmp_path))
-        shutil.copytree(tmp_path / "tls", copy, dirs_exist_ok=True)
-        (tmp_path / "link").symlink_to(copy)
-        (tmp_path / "link").replace(tmp_path / "copy")
-
-    with unnoticed(reader):
-        reader.read(start)
-        change_each(members)
-    copy_to_program()
-    with unnoticed(reader, "https", "copy"):
-        change_each(peers)
-        reader.read(rest)
-        for step in re.split(r"^\*\*\d\. ", authority, flags=re.MULTILINE)[1:]:
-            reader.read(step)
-            # Members look for new files each second.
-            time.sleep(1.5)
-            if "clients" in step:
-                copy_to_program()
-            time.sleep(0.5)
-        # Wait until the connections with the old certificates are closed, including the watch's.
-        time.sleep(2)
-    new = next(block.text for block in blocks(page) if block.language == "ini")
-    assert (tmp_path / "infra0.env").read_text() == new
-
-
-@pytest.mark.slow
-def test_openssl_recipes_pass_strict_verification(reader: Reader) -> None:
-    """Python verifies strictly by default since 3.13."""
-    sections = re.split("\n#{2,3} ", (ROOT / "docs" / "tls-by-hand.md").read_text())
-    verify = "openssl verify -x509_strict -CAfile tls/ca.pem tls/member.pem tls/client.pem"
-    for title in ("Create certificates", "Rotate the CA"):
-        recipe = next(section for section in sections if section.startswith(title))
-        reader.read(f"{recipe}\n```sh\n{verify}\n```\n")
-
-
-@pytest.mark.slow
-def test_only_the_revoked_client_is_refused(reader: Reader, tmp_path: Path) -> None:
-    page = (ROOT / "docs" / "tls-by-hand.md").read_text()
-    parts = {part.partition("\n")[0]: part for part in page.split("\n## ")}
-    create, revoke = parts["Revoke certificates"].split("\nIf a certificate is compromised,")
-    reader.read(parts["Create certificates"])
-    reader.read(f"{create}\n```sh\nsh tls/sign.sh ca program\n```\n")
-    shutil.copytree(tmp_path / "tls", tmp_path / "copy")
-    for name in ("program.pem", "program-key.pem"):
-        (tmp_path / "copy" / name).replace(tmp_path / "copy" / name.replace("program", "client"))
-    url = "https://127.0.0.1:2379"
-    flags = "-cert-file tls/member.pem -key-file tls/member-key.pem -trusted-ca-file tls/ca.pem"
-    urls = f"-listen-client-urls {url} -advertise-client-urls {url}"
-    reader.read(
-        f"```sh\n# terminal member\npyetcd {urls} {flags} -client-crl-file tls/revoked.pem\n```"
-    )
-    ctl = "pyetcdctl --cacert tls/ca.pem --cert tls/client.pem --key tls/client-key.pem"
-    reader.read(f"```sh\n{ctl} --endpoints {url} cluster-health --wait\n```\n")
-    with unnoticed(reader, "https", "copy", members=1):
-        reader.read(revoke)
-        # Members look for new files each second.
-        time.sleep(1.5)
-        reader.read(
-            f"```sh\n{ctl} --endpoints {url} get k || echo refused\n```\n\n```text\nrefused\n```\n"
-        )

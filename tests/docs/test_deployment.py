@@ -10,9 +10,9 @@ from tests.docs.machines import Machines
 from tests.docs.manual import README, check_samples, commands, sections
 
 DEPLOY = sections("deploy.md")["Deploy the cluster"]
-ADD_CLIENT = sections("deploy.md")["Add a client"]
+ADD_CLIENT = sections("users.md")["Give an application or a person access"]
 COMMANDS = commands(DEPLOY).splitlines()
-BY_HAND = commands(sections("deploy.md")["Install without SSH"]).splitlines()
+BY_HAND = commands(sections("by-hand.md")["Install `init`'s folders without SSH"]).splitlines()
 UNINSTALL = commands(sections("deploy.md")["Uninstall"])
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 NEW_HOST = "db4.example.com"
@@ -48,12 +48,11 @@ def test_documented_steps_create_a_secure_cluster_that_can_grow_and_renew(
     machines.boot(*HOSTS[1:], NEW_HOST)
     admin.run(CLONE)
     output = admin.run("\n".join(COMMANDS).replace("pyetcdctl health", HEALTHY))
-    # The stand-in for pip compiles nothing.
-    check_samples(DEPLOY, output.replace("pyetcd current", "pyetcd 1.5.0 (compiled)"))
+    check_samples(DEPLOY, output)
     admin.run("pyetcdctl put secret hunter2")
     stages: list[Callable[[Administrator], None]] = [
         check_machine,
-        check_members_are_listed_and_leader_is_moved,
+        check_leader_is_moved,
         check_script_installs_the_same_as_apply,
         check_wrong_folders_are_refused,
         check_strangers_read_nothing,
@@ -92,12 +91,10 @@ def check_machine(admin: Administrator) -> None:
     admin.run(f"until {saved}; do sleep 1; done")
 
 
-def check_members_are_listed_and_leader_is_moved(admin: Administrator) -> None:
-    page = sections("members.md")
-    listing, transfer = page["List the members"], page["Transfer leadership"]
-    check_samples(listing, admin.run(commands(listing)))
+def check_leader_is_moved(admin: Administrator) -> None:
+    transfer = "pyetcdctl move-leader $(pyetcdctl member list | grep node2 | cut -d, -f1)"
     # A transfer fails if it takes longer than the election timeout, for example on a busy disk.
-    check_samples(transfer, admin.run(f"until {commands(transfer)}; do sleep 1; done"))
+    assert "Leadership transferred" in admin.run(f"until {transfer}; do sleep 1; done")
 
 
 def check_wrong_folders_are_refused(admin: Administrator) -> None:
@@ -107,7 +104,7 @@ def check_wrong_folders_are_refused(admin: Administrator) -> None:
 
 
 def check_strangers_read_nothing(admin: Administrator) -> None:
-    assert admin.run(commands(ADD_CLIENT)).endswith("OK\n")
+    assert "\nOK\nError: etcdserver: permission denied\n" in admin.run(commands(ADD_CLIENT))
     assert "permission denied" in admin.fail("PYETCDCTL_DIR=../clients/app pyetcdctl get secret")
     admin.run(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=root"

@@ -15,12 +15,11 @@ from scripts.harness.processes import free_port, wait_for
 from scripts.harness.s3_server import needs_s3, s3_server
 from tests.docs.administrator import HEALTHY, Administrator, release
 from tests.docs.machines import Machines
-from tests.docs.manual import CLUSTER, sections, shell
+from tests.docs.manual import sections, shell
 
 BACKUPS = sections("backups.md")
-RESTORE = sections("restore.md")
+RESTORE = BACKUPS["Restore the cluster"]
 RECOVERY = sections("recovery.md")
-BY_HAND = RESTORE["Restore members started by hand"]
 S3_SETTINGS, S3_STATUS = (block.text for block in blocks(BACKUPS["Back up to S3"]))
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 # The most that may be lost: two shipping intervals
@@ -39,29 +38,6 @@ with open("acknowledged", "w", buffering=1) as log:
 """
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
-
-
-def test_members_that_were_started_by_hand_are_restored_from_a_directory(reader: Reader) -> None:
-    settings, start = CLUSTER.split("\nStart each member")
-    reader.read(settings + BACKUPS["Back up members started by hand"] + start, alone=True)
-    reader.read(
-        # The write after the full backup gives the branch a change file, as in the sample output.
-        shell("until ls backup/*.db; do sleep 0.2; done; pyetcdctl put later x")
-        + shell("until ls backup/changes/*/*; do sleep 0.2; done")
-        + shell("# In terminals infra0, infra1, infra2: press Ctrl-C")
-        + shell("rm -r infra?.etcd")
-        + shell("# In terminal infra0:\nenv $(cat infra0.env) pyetcd")
-        + shell("until curl 127.0.0.1:2379/health | grep 'but the backup'; do sleep 0.2; done")
-        + shell("# In terminal infra0: press Ctrl-C")
-    )
-    start = "".join(shell(f"# terminal infra{n}\nenv $(cat infra{n}.env) pyetcd") for n in range(3))
-    prune = BACKUPS["Delete replaced branches"].replace("ssh 10.0.0.1 sudo ", "")
-    reader.read(
-        BY_HAND.replace("\n4. ", f"\n{start}")
-        + shell("until pyetcdctl snapshot prune backup | grep 'would delete'; do sleep 0.2; done")
-        + prune.replace("/var/backups/pyetcd", "backup"),
-        alone=True,
-    )
 
 
 @needs_s3
@@ -174,13 +150,13 @@ def test_cluster_is_restored_from_its_backups_from_copies_and_from_etcd(
     etcd = shutil.which("etcd") or pytest.skip("etcd is not installed")
     deploy(admin, machines)
     admin.run("pyetcdctl put size large\npyetcdctl user add app --no-password")
-    follow(admin, RESTORE["Restore the cluster"])
+    follow(admin, RESTORE)
     admin.run(HEALTHY)
     follow(admin, BACKUPS["Copy the backups off the machines"])
     for host in HOSTS:
         machines.destroy(host)
         machines.boot(host)
-    follow(admin, RESTORE["Restore on new machines"])
+    follow(admin, shell(re.findall(r"`(pyetcd apply --restore ~/backups/\*)`", RESTORE)[0]))
     assert color(admin) == "red"
     old = "pyetcdctl --endpoints http://127.0.0.1:2379"
     admin.run(

@@ -14,9 +14,9 @@ from tests.docs.manual import check_samples, commands, sections
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(900)]
 
-MEMBERS, UPGRADES = sections("members.md"), sections("upgrades.md")
-SETTING = sections("maintenance.md")["Change a setting"]
-RESTORE = commands(sections("restore.md")["Restore the cluster"]).splitlines()[0]
+TASKS, UPGRADES = sections("maintenance.md"), sections("upgrades.md")
+SETTING = TASKS["Change a setting"]
+RESTORE = commands(sections("backups.md")["Restore the cluster"]).splitlines()[0]
 *ERASE, DELETE_DATA, PRUNE = commands(
     sections("security.md")["Remove a secret that was stored by mistake"]
 ).splitlines()
@@ -77,13 +77,14 @@ def test_settings_and_releases_change_without_downtime(deployed: Administrator) 
     upgrade = UPGRADES["Upgrade"].replace("git -C ~/pyetcd pull\n", "")
     upgrade = upgrade.replace("\npyetcdctl health\n", f"\n{HEALTHY}\n")
     upgrade = upgrade.replace("~/pyetcd", "../../second.tar").replace(ARCHIVE, "second.tar")
-    assert follow(admin, upgrade.replace("1.4.0 (compiled)", "first")).count("compiling") == 3
+    assert follow(admin, upgrade.replace("1.5.0 (compiled)", "first")).count("compiling") == 3
     assert everywhere(admin, VERSION) == ["pyetcd Version: second"] * 3
-    _, roll_back = commands(UPGRADES["Roll back or downgrade"]).splitlines()
+    status, _, roll_back = commands(UPGRADES["Roll back or downgrade"]).splitlines()
+    check_samples(UPGRADES["Roll back or downgrade"], admin.run(status))
     assert "compiling" not in apply(admin, re.sub(r"~/\S+", "../../first.tar", roll_back))
     assert everywhere(admin, VERSION) == ["pyetcd Version: first"] * 3
     before = everywhere(admin, PROCESS)
-    apply(admin, commands(UPGRADES["Rolling restart"]))
+    apply(admin, commands(TASKS["Stop, restart or reboot members"]))
     assert not set(everywhere(admin, PROCESS)) & set(before)
 
 
@@ -131,9 +132,9 @@ def test_only_one_run_works_at_a_time_and_a_killed_one_leaves_nothing(
 def test_members_are_added_and_removed(deployed: Administrator, machines: Machines) -> None:
     admin = deployed
     machines.boot("db4.example.com")
-    follow(admin, MEMBERS["Add a member"].replace("10.0.0.4", "db4.example.com"))
+    apply(admin, commands(TASKS["Add a member"]).replace("10.0.0.4", "db4.example.com"))
     assert "node4=db4.example.com" in members(admin)
-    follow(admin, MEMBERS["Remove a member"].replace("remove node4", "remove node2"))
+    apply(admin, commands(TASKS["Remove a member"]).replace("remove node4", "remove node2"))
     assert members(admin) == ["node1=10.0.0.1", "node3=10.0.0.3", "node4=db4.example.com"]
     admin.on("10.0.0.2", "test ! -e /etc/pyetcd; ls /var/lib/pyetcd/node2.etcd/member")
     # The machine still has the data of the removed member.
@@ -156,10 +157,10 @@ def test_members_are_moved_and_replaced(deployed: Administrator, machines: Machi
         assert "cannot reach node1 (10.0.0.1)" in admin.fail("pyetcd apply")
         machines.boot("10.0.0.1")
         admin.run("pyetcd apply")
-    replacement = MEMBERS["Replace a failed or lost member"].replace("10.0.0.13", "10.0.0.3")
+    replacement = TASKS["Replace a failed member"].replace("10.0.0.13", "10.0.0.3")
     with admin.writing():
         machines.destroy("10.0.0.13")
-        check_samples(replacement.replace(ARCHIVE, "first.tar"), admin.run(commands(replacement)))
+        admin.run(commands(replacement))
     assert members(admin) == ["node1=10.0.0.1", "node2=10.0.0.12", "node3=10.0.0.3"]
     admin.run("pyetcdctl health")
 
@@ -169,8 +170,7 @@ def test_certificates_and_authorities_are_replaced_without_a_restart(
 ) -> None:
     admin, before = deployed, everywhere(deployed, PROCESS)
     admin.run("pyetcd init client root\npyetcd init renew\ncp -r ../clients/root ../old")
-    renewal = sections("tls.md")["Renew the certificates"]
-    check_samples(renewal[renewal.index("```output\nPlan:") :], apply(admin))
+    assert apply(admin).count("update the certificates; keep the member running") == 3
     with admin.writing("../old"):
         admin.run("pyetcd init rotate\npyetcd apply\ncp -r ../clients/root ../new")
         admin.run("PYETCDCTL_DIR=../old pyetcdctl put a 1")

@@ -10,9 +10,9 @@ import pytest
 from pyetcd.base.system.log_outputs import JOURNAL
 from pyetcd.config import parse
 from pyetcd.version import PREVIOUS_RELEASE
-from scripts.harness.page import Reader, blocks
+from scripts.harness.page import Reader, blocks, manual_page
 from scripts.harness.releases import PREVIOUS, RELEASES
-from tests.docs.manual import CLUSTER, PROXIES, ROOT, commands, sections, unnoticed
+from tests.docs.manual import CLUSTER, ROOT, commands, sections
 
 UNIT = ROOT / "deploy" / "pyetcd.service"
 
@@ -20,13 +20,8 @@ pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.mark.slow
-def test_documented_cluster_changes_are_transparent_to_clients(reader: Reader) -> None:
-    members = (ROOT / "docs" / "members.md").read_text()
-    reader.read(sections("install.md")["Install with pip, uv or pipx"], alone=True)
-    reader.read(CLUSTER + PROXIES, alone=True)
-    with unnoticed(reader):
-        reader.read(sections("upgrades.md")["Upgrade members by hand"], alone=True)
-        reader.read(members[members.index("## Members started by hand") :], alone=True)
+def test_installed_command_prints_its_version(reader: Reader) -> None:
+    reader.read(manual_page("install.md"))
 
 
 def test_rollback_installs_the_commit_of_the_previous_release() -> None:
@@ -59,7 +54,7 @@ def test_systemd_does_not_restart_a_removed_member() -> None:
 def test_systemd_unit_starts_the_member_without_warnings(tmp_path: Path) -> None:
     script = next(block.text for block in blocks(CLUSTER) if block.language == "sh")
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
-    lines = (tmp_path / "infra0.env").read_text().splitlines() + unit()["Environment"]
+    lines = (tmp_path / "node1.env").read_text().splitlines() + unit()["Environment"]
     config = parse([], dict(line.split("=", 1) for line in lines))
     assert [note.text for note in config.notes if note.level >= logging.WARNING] == []
     # Otherwise each line has the priority "info".
@@ -67,7 +62,7 @@ def test_systemd_unit_starts_the_member_without_warnings(tmp_path: Path) -> None
 
 
 def test_container_examples_open_no_port_to_other_machines() -> None:
-    page = (ROOT / "docs" / "containers.md").read_text() + (ROOT / "Containerfile").read_text()
+    page = manual_page("kubernetes.md") + (ROOT / "Containerfile").read_text()
     ports = re.findall(r"-p (\S+?:\d+) ", page)
     assert ports
     assert {port.rpartition(":")[0] for port in ports} == {"127.0.0.1:2379"}

@@ -8,7 +8,7 @@ import pytest
 
 from pyetcd.testing import Server
 from pyetcd.version import VERSION
-from scripts.harness.page import Reader, blocks
+from scripts.harness.page import Reader, blocks, manual_page
 from tests.docs.manual import README, ROOT
 
 pytestmark = pytest.mark.timeout(240)
@@ -22,7 +22,7 @@ def test_readme_commands_print_the_documented_output(reader: Reader) -> None:
     page = page.replace("\nmake run\n", f"\n{script}\n").replace(". .venv/bin/activate\n", "")
     page = re.sub(r"\nmake (kill|start) MEMBER=", rf"\n{script} \1 ", page)
     reader.read(page)
-    reader.read(f"```sh\n# In terminal 1: press Ctrl-C\n```\n{members}")
+    reader.read(f"Press Ctrl-C in terminal 1\n{members}")
     reader.read("```sh\nkill $(jobs -p); wait\n```\n")
 
 
@@ -35,7 +35,7 @@ def test_readme_example_test_passes(etcd: Server) -> None:
 @pytest.mark.slow
 def test_commands_of_every_page_are_covered_by_a_test() -> None:
     tests = "\n".join(path.read_text() for path in (ROOT / "tests").rglob("*.py"))
-    for path in (ROOT / "docs").glob("*.md"):
+    for path in (ROOT / "docs").rglob("*.md"):
         if any(block.language in ("sh", "python") for block in blocks(path.read_text())):
             assert f'"{path.name}"' in tests, f"no test runs the commands of {path.name}"
 
@@ -43,13 +43,12 @@ def test_commands_of_every_page_are_covered_by_a_test() -> None:
 def test_only_upgrade_instructions_mention_earlier_releases() -> None:
     earlier = rf"(?!{re.escape(VERSION)})[01]\.\d"
     release = re.compile(rf"(?:[Rr]eleases?|pyetcd|newer than|older than)\s+{earlier}")
-    for path in (ROOT / "docs").glob("*.md"):
-        for section in re.split(r"^#+ ", path.read_text(), flags=re.MULTILINE):
-            if path.name != "upgrades.md" and not section.startswith("Upgrade"):
-                assert not release.search(section), path.name
+    for path in (ROOT / "docs").rglob("*.md"):
+        if path.name != "upgrades.md":
+            assert not release.search(path.read_text()), path.name
 
 
 def test_index_links_to_every_page() -> None:
-    index = (ROOT / "docs" / "index.md").read_text()
-    pages = {path.name for path in (ROOT / "docs").glob("*.md")}
+    index = manual_page("index.md")
+    pages = {str(path.relative_to(ROOT / "docs")) for path in (ROOT / "docs").rglob("*.md")}
     assert {page for page in pages if f"({page})" not in index} == {"index.md"}

@@ -3,7 +3,6 @@
 import ast
 import inspect
 import re
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
@@ -15,44 +14,38 @@ import raft.objects
 import raft.testing
 from pyetcd import pytest_plugin
 from pyetcd.client import AsyncClient, Client
-from pyetcd.testing import ClientLink, Cluster, Server
 from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster
-from scripts.harness.page import Reader, blocks
+from scripts.harness.page import Reader, blocks, manual_page
 from scripts.harness.processes import OTHER_SERVER
-from tests.docs.manual import ROOT
+from tests.docs.manual import ROOT, SERVER, shell
 from tests.raft.server.certificates import issue
 
 pytestmark = pytest.mark.timeout(240)
 
-SECURE = re.compile(r"^## Connect to a secure cluster\n.*?(?=^## )", re.MULTILINE | re.DOTALL)
+RAFT_LIBRARY = (ROOT / "raft" / "README.md").read_text()
+SECURE = re.compile(r"^### Connect to a secure cluster\n.*?(?=^#+ |\Z)", re.MULTILINE | re.DOTALL)
 
 
 def split_page(name: str) -> tuple[str, str]:
     """Return the part of a page that runs on a local cluster, and the part for a secure one."""
-    page = (ROOT / "docs" / name).read_text()
+    page = manual_page(name)
     return SECURE.sub("", page), "".join(SECURE.findall(page))
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("page", ["v2-api.md", "v3-api.md", "pyetcdctl.md"])
+@pytest.mark.parametrize("page", ["v2-api.md", "other-clients.md", "pyetcdctl.md"])
 def test_each_code_block_prints_the_documented_output(reader: Reader, page: str) -> None:
-    reader.read(split_page(page)[0], alone=True)
+    reader.read(SERVER + split_page(page)[0], alone=True)
 
 
 @pytest.mark.slow
 def test_python_examples_print_the_documented_output_on_the_local_cluster(reader: Reader) -> None:
-    names = ("python-client.md", "python-connections.md", "locks.md")
-    pages = "".join(split_page(name)[0] for name in names)
     # Without make, because it could install into the checkout's environment.
-    pages = pages.replace("\nmake run\n", f"\npython {ROOT / 'scripts' / 'local_cluster.py'}\n")
-    # The command that finds a lock's holder needs one.
-    holder = 'import os, pyetcd.client\nwith pyetcd.client.Client().lock("reports"): os.system'
-    pages, count = re.subn(
-        r"\n(pyetcdctl get --prefix reports/.*)", rf"""\npython -c '{holder}("\1")'""", pages
-    )
-    assert count == 1
-    reader.read(pages, alone=True)
+    start = shell(f"# In terminal 1:\npython {ROOT / 'scripts' / 'local_cluster.py'}")
+    ready = "```text\n# Output in terminal 1:\nThe cluster is ready…\n```\n"
+    pages = manual_page("python-client.md") + manual_page("locks.md")
+    reader.read(start + ready + pages, alone=True)
 
 
 @pytest.mark.slow
@@ -60,9 +53,9 @@ def test_python_and_curl_connect_with_a_client_folder(tmp_path: Path) -> None:
     if reason := "needs pyetcd" if OTHER_SERVER else hosts.why_not():
         pytest.skip(reason)
     _, python = split_page("python-client.md")
-    _, curl = split_page("v3-api.md")
-    program = blocks(python)[0].text
-    (tmp_path / "hello.py").write_text(program)
+    _, curl = split_page("other-clients.md")
+    program, output = blocks(python)
+    (tmp_path / "hello.py").write_text(program.text)
     with (
         InitCluster(tmp_path, size=1) as cluster,
         Client(cluster.endpoints, tls=cluster.admin.tls, timeout_seconds=30) as root,
@@ -73,13 +66,13 @@ def test_python_and_curl_connect_with_a_client_folder(tmp_path: Path) -> None:
         root.role_add("app")
         root.role_grant_permission("app", "readwrite", "app/", prefix=True)
         root.user_grant_role("app", "app")
-        reader.read(python.replace(f"```python\n{program}```", ""))
+        reader.read(shell(f"PYETCDCTL_DIR={folder} python hello.py") + f"```text\n{output.text}```")
         curl = curl.replace("https://10.0.0.1:2379", cluster.endpoints[0])
         reader.read(f"```sh\ncd {folder}\n```\n{curl}")
 
 
 def test_client_page_says_how_to_call_each_asyncio_method() -> None:
-    page = (ROOT / "docs" / "python-client.md").read_text()
+    page = manual_page("python-client.md")
     rows = dict(re.findall(r"^\| (`async \w+`|no keyword) \| (.*) \|$", page, re.MULTILINE))
     listed = {name: usage for usage, row in rows.items() for name in re.findall(r"`(\w+)`", row)}
     expected = {}
@@ -94,39 +87,23 @@ def test_client_page_says_how_to_call_each_asyncio_method() -> None:
     assert listed == expected
 
 
-def test_testing_page_lists_all_fixtures_attributes_and_methods() -> None:
-    reference = (ROOT / "docs" / "testing.md").read_text().partition("## Reference")[2]
-    named = set(re.findall(r"`(\w+)", reference))
-    for kind in (Server, Cluster, ClientLink):
-        assert {name for name in dir(kind) if name[0] != "_"} - {"close"} <= named
-    fixtures = {
+def test_testing_page_lists_all_fixtures() -> None:
+    listed = re.findall(r"^\| `(\w+)[`(]", manual_page("testing.md"), re.MULTILINE)
+    fixtures = [
         name for name, value in vars(pytest_plugin).items() if hasattr(value, "_fixture_function")
-    }
-    assert len(fixtures) == 5
-    assert fixtures <= named
-
-
-def test_client_page_lists_all_methods_with_their_defaults() -> None:
-    rows = (ROOT / "docs" / "python-client.md").read_text()
-    for name, method in inspect.getmembers(Client, inspect.isfunction):
-        if name[0] != "_" or name == "__init__":
-            assert f"`{signature_of(name, method)}`" in rows
-
-
-def signature_of(name: str, method: Callable[..., object]) -> str:
-    """Return a method as the pages write it: without `self` and types."""
-    signature = inspect.signature(method)
-    _, *parameters = [
-        parameter.replace(annotation=inspect.Parameter.empty)
-        for parameter in signature.parameters.values()
     ]
-    shown = signature.replace(parameters=parameters, return_annotation=inspect.Signature.empty)
-    return f"{'Client' if name == '__init__' else name}{shown}".replace("'", '"')
+    assert sorted(listed) == sorted(fixtures)
+
+
+def test_client_pages_name_all_methods() -> None:
+    pages = manual_page("python-client.md") + manual_page("locks.md")
+    named = set(re.findall(r"(?:`|client\.)(\w+)", pages))
+    assert {name for name in dir(Client) if name[0] != "_"} - named == set()
 
 
 @pytest.mark.slow
 def test_examples_of_testing_page_pass(reader: Reader, tmp_path: Path) -> None:
-    page = (ROOT / "docs" / "testing.md").read_text()
+    page = manual_page("testing.md")
     code = [block.text for block in blocks(page) if block.language == "python"]
     for number, text in enumerate(code):
         (tmp_path / f"test_{number or 'config'}.py").write_text(text)
@@ -145,7 +122,7 @@ def test_examples_of_testing_page_pass(reader: Reader, tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_raft_library_examples_print_the_documented_output(reader: Reader, tmp_path: Path) -> None:
     issue(trustme.CA(), tmp_path)
-    page = (ROOT / "docs" / "raft-library.md").read_text()
+    page = RAFT_LIBRARY
     # tests/scripts/test_distributions.py installs `raft`.
     page = re.sub(r"^pip install .*\n", "", page, flags=re.MULTILINE)
     examples = "\n".join(path.read_text() for path in (ROOT / "examples").glob("*.py"))
@@ -165,7 +142,7 @@ def test_raft_library_examples_print_the_documented_output(reader: Reader, tmp_p
 @pytest.mark.slow
 @raft.testing.virtual_time
 async def test_each_row_of_the_pysyncobj_migration_table_runs() -> None:
-    page = (ROOT / "docs" / "raft-library.md").read_text()
+    page = RAFT_LIBRARY
     table = page.partition("## Migrate from PySyncObj")[2].partition("\n## ")[0]
     lines = re.findall(r"^\| `.*` \| `(.*?)`(?:, see .*)? \|$", table, re.MULTILINE)
     assert len(lines) == table.count("\n|") - 2
@@ -175,7 +152,7 @@ async def test_each_row_of_the_pysyncobj_migration_table_runs() -> None:
         for server_id in (4, 5):
             await cluster.start(server_id)
         for line in lines:
-            code = compile(line, "raft-library.md", "eval", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+            code = compile(line, "raft/README.md", "eval", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
             result = eval(code, names)
             if inspect.isawaitable(result):
                 await result

@@ -6,12 +6,11 @@ from contextlib import closing
 import pytest
 
 from scripts.harness.init_cluster import InitCluster
-from scripts.harness.page import Reader, blocks
-from tests.docs.manual import ROOT
+from scripts.harness.page import Reader, blocks, manual_page
 
 
 def first_block(page: str, heading: str) -> str:
-    return blocks((ROOT / "docs" / page).read_text().partition(f"# {heading}\n")[2])[0].text
+    return blocks(manual_page(page).partition(f"# {heading}\n")[2])[0].text
 
 
 @pytest.mark.slow
@@ -21,7 +20,7 @@ def test_certificate_identifies_the_user_unless_the_client_has_a_password(
 ) -> None:
     monitor = init_cluster.deployment.add_client("monitor")
     users = first_block("users.md", "Create users and grant permissions")
-    connect = first_block("python-connections.md", "Connect with TLS and a password")
+    connect = first_block("python-client.md", "Connect with TLS and a password")
     connect = connect.replace(
         "client = ", 'members = open("pyetcdctl.endpoints").read().strip().split(",")\nclient = '
     ).replace(
@@ -50,13 +49,13 @@ red
 Error: etcdserver: permission denied
 ```
 ```python
-import os
+import os, pyetcd.client
 os.environ["PYETCDCTL_DIR"] = "{init_cluster.admin.folder}"
-{first_block("python-connections.md", "Configure the client from the environment")}
-print(client.get_value("app/color"))
+{first_block("python-client.md", "Connect to a secure cluster")}
+print(pyetcd.client.Client.from_environment().get_value("app/color"))
 ```
 ```text
-None
+b'hello'
 b'red'
 ```
 """,

@@ -10,16 +10,14 @@ from pathlib import Path
 import pytest
 
 from scripts.harness.init_cluster import InitCluster
-from scripts.harness.page import Reader, blocks
+from scripts.harness.page import Reader
 from scripts.harness.processes import free_port
 from scripts.harness.real_etcd import ETCD
 from tests.docs.administrator import HEALTHY
-from tests.docs.manual import CLUSTER, sections, shell
+from tests.docs.manual import sections, shell
 
 BACKUPS = sections("backups.md")
-RESTORE = sections("restore.md")
 RECOVERY = sections("recovery.md")
-MIGRATION = sections("migration.md")
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
 
@@ -40,7 +38,9 @@ def test_backups_are_checked_and_copied_and_deleted_keys_are_recovered(
 
     # A restorable period needs a write at least a whole second after the first backup.
     leader.wait_backed_up()
-    read(shell("sleep 2") + RECOVERY["Revert changes and recover deleted keys"])
+    mistakes = "put shop/price 10", "put shop/stock 7", "put shop/price 0", "del shop/stock"
+    read(shell("\npyetcdctl ".join(["sleep 2", *mistakes])))
+    read(RECOVERY["Revert changes and recover deleted keys"])
     leader.wait_backed_up()
     read(
         BACKUPS["Verify backups"]
@@ -48,42 +48,11 @@ def test_backups_are_checked_and_copied_and_deleted_keys_are_recovered(
         + BACKUPS["Save a snapshot"]
         + RECOVERY["Back up without a quorum"]
         + shell("pyetcdctl del --prefix shop/")
-        + RESTORE["Create a staging copy"]
+        + BACKUPS["Create a staging copy"]
         + shell("until curl --fail 127.0.0.1:12379/readyz; do sleep 0.2; done")
-        + RESTORE["Restore individual keys"]
+        + BACKUPS["Restore individual keys"]
         + shell("test $(pyetcdctl get --print-value-only shop/stock) = 7")
         + shell(HEALTHY)
-    )
-
-
-def test_survivor_that_was_started_by_hand_forces_a_new_cluster(reader: Reader) -> None:
-    reader.read(CLUSTER + RECOVERY["Force a new cluster by hand"], alone=True)
-
-
-def test_systemd_procedure_restores_each_machine_from_all_locations(reader: Reader) -> None:
-    """The members' terminals stand in for systemd, and the reader's directory for its paths."""
-    (restore,) = blocks(RESTORE["Restore under systemd"])
-    names = ("infra0", "infra1", "infra2")
-    settings, first_start = CLUSTER.split("\nStart each member")
-    separate = "\n".join(
-        f"mkdir -p backup/{name}; echo ETCD_BACKUP_DIR=backup/{name} >> {name}.env"
-        for name in names
-    )
-    reader.read(settings + shell(separate) + first_start, alone=True)
-    # Only one location is certain to have the key, so the machines' own would not suffice.
-    reader.read(
-        shell("until grep -rq hello backup --exclude='*.unfinished'; do sleep 0.2; done")
-        + shell("# In terminals infra0, infra1, infra2: press Ctrl-C")
-        + shell("cp -r backup copies")
-    )
-    for name in names:
-        commands = restore.text.replace("/etc/pyetcd.env", f"./{name}.env")
-        commands = commands.replace("/var/lib/pyetcd", ".").replace("/backup", "copies")
-        reader.read(shell(commands.replace("runuser -u pyetcd -- ", "")), alone=True)
-    for name in names:
-        reader.read(shell(f"# In terminal {name}:\nenv $(cat {name}.env) pyetcd"))
-    reader.read(
-        shell("pyetcdctl cluster-health --wait; pyetcdctl get message | grep hello"), alone=True
     )
 
 
@@ -100,7 +69,7 @@ def test_mirror_moves_the_keys_and_copies_later_changes_back(
         f"--listen-client-urls {url} --advertise-client-urls {url} --listen-peer-urls {peer_url}"
     )
     old = f"pyetcdctl --endpoints {url}"
-    page = MIGRATION["Migrate with a mirror"] + MIGRATION["Prepare to roll back a migration"]
+    page = sections("migration.md")["Migrate with a mirror"]
     page = page.replace("https://10.0.0.1:2379", cluster.endpoints[0])
     reader.read(
         shell(f"# In terminal old:\n{etcd} --data-dir {tmp_path}/old {flags}")

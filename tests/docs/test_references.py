@@ -11,15 +11,15 @@ from pyetcd.protocol import v3_errors as errors
 from pyetcd.protocol.v2_errors import BY_CODE
 from pyetcd.server.memory.budget import StateBudget
 from pyetcd.v3.services.cluster import _REFUSALS
-from scripts.harness.page import Reader
+from scripts.harness.page import Reader, manual_page
 from tests.docs.manual import ROOT
 
-API = (ROOT / "docs" / "v2-api.md").read_text()
-ERRORS = (ROOT / "docs" / "errors.md").read_text()
-LIMITS = (ROOT / "docs" / "limits.md").read_text()
-METRICS = (ROOT / "docs" / "metrics.md").read_text()
-MONITORING = (ROOT / "docs" / "monitoring.md").read_text()
-RECOVERY = (ROOT / "docs" / "recovery.md").read_text()
+API = manual_page("v2-api.md")
+ERRORS = manual_page("errors.md")
+LIMITS = manual_page("limits.md")
+METRICS = manual_page("metrics.md")
+MONITORING = manual_page("monitoring.md")
+RECOVERY = manual_page("recovery.md")
 METRIC = re.compile(r"\b((?:(?:py)?etcd|grpc_server|os|process|promhttp)_\w*[a-z])\b")
 # Saves the metrics of the member that configuration.md starts, and those of a proxy.
 SCRAPE = """
@@ -40,7 +40,7 @@ pytestmark = pytest.mark.timeout(240)
 def test_examples_of_the_configuration_page_work_and_expose_the_documented_metrics(
     reader: Reader, tmp_path: Path
 ) -> None:
-    reader.read((ROOT / "docs" / "configuration.md").read_text())
+    reader.read(manual_page("configuration.md"))
     reader.read(SCRAPE)
     member, proxy = (
         set(re.findall(r"^# TYPE (\w+)", (tmp_path / name).read_text(), re.MULTILINE))
@@ -83,8 +83,10 @@ def test_messages_quoted_in_tables_exist() -> None:
     # Join the texts that are split over several lines.
     source = re.sub(r'"\n\s*f?"', "", source).replace("\\'", "'")
     # tests/cluster/test_outage_logs.py compares that section with real logs.
-    before, _, after = ERRORS.partition("\n## The log during an outage")
-    tables = before + after.partition("\n## ")[2] + RECOVERY + LIMITS
+    # Most TLS errors come from OpenSSL.
+    elsewhere = ("The log during an outage", "TLS errors")
+    tables = "".join(part for part in ERRORS.split("\n## ") if not part.startswith(elsewhere))
+    tables += RECOVERY + LIMITS
     first_cells = re.findall(r"^\| (`[^|]+`) \|", tables, re.MULTILINE)
     messages = [message for cell in first_cells for message in re.findall(r"`([^`]+)`", cell)]
     assert len(messages) > 80

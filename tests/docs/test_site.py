@@ -30,23 +30,24 @@ BEST = {
     "pyetcdctl snapshot save": "commands.html#pyetcdctl-snapshot-save",
     "etcd_server_has_leader": "metrics.html#leader-and-quorum",
     "pagination": "python-client.html#paginate-a-range",
-    "add member": "members.html#add-a-member",
+    "add member": "maintenance.html#add-a-member",
+    "replace member": "maintenance.html#replace-a-failed-member",
+    "renew certificate": "tls.html#renew-the-certificates",
+    "migrate from etcd": "migration.html",
+    "torchrun": "v2-api.html#run-torchrun-pytorch-on-pyetcd",
     "ls": "pyetcdctl.html#list-keys-ls-and-count-them",
     "--count-only": "pyetcdctl.html#list-keys-ls-and-count-them",
     "atomic counter": "python-client.html#optimistic-transactions-stm-and-atomic-counters",
     "too many open files": "errors.html#other-recurring-log-messages",
-    "delete wal files": "recovery.html#can-i-delete-wal-files",
-    "which client": "compatibility.html#which-client-library-to-use",
-    "two nodes": "data-model.html#cluster-size-are-two-nodes-enough",
+    "delete wal files": "recovery.html#a-disk-is-full",
+    "two nodes": "concepts.html#cluster-size-are-two-nodes-enough",
     "back to etcd": "migration.html#from-pyetcd-back-to-etcd",
-    "support policy": "install.html#support-policy",
+    "support policy": "install.html#platforms-and-support-policy",
     "telemetry": "security.html#telemetry-and-outside-services",
-    "dependencies": "install.html#dependencies",
-    "mutation testing": "verification.html#once",
-    "raft library": "raft-library.html",
+    "raft library": "index.html",
 }
 # The pages that a query about using pyetcd must list last
-OFF_TOPIC = re.compile(r"raft|decisions|repository/(?!index|SECURITY)")
+OFF_TOPIC = re.compile(r"raft|repository/(?!index|SECURITY)")
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(240)]
 
@@ -100,7 +101,7 @@ def test_search_finds_the_right_section_and_prefers_user_pages(
 
 def test_link_to_a_flag_shows_its_whole_description_on_a_phone(site: str, page: "Page") -> None:  # noqa: F811
     page.set_viewport_size({"width": 375, "height": 667})
-    page.goto(f"{site}/configuration.html#--snapshot-count")
+    page.goto(f"{site}/reference/configuration.html#--snapshot-count")
     description = page.locator(":target + p")
     assert description.inner_text().startswith("Number of log entries between snapshots.")
     assert page.locator(":target + p + p").inner_text() == "Default: 10000"

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from scripts.harness.page import Reader, blocks
+from scripts.harness.page import Reader, blocks, manual_page
 from tests.docs.manual import ROOT
 
 SERVICE = ROOT / "examples" / "service"
-SERVICE_TUTORIAL = (ROOT / "docs" / "service-tutorial.md").read_text()
+SERVICE_TUTORIAL = manual_page("service-tutorial.md")
 # What differs between two runs of the first tutorial
 VARYING = re.compile(
     r'\b[0-9a-f]{12,}\b|[\d-]{10} [\d:]{8}|^vm:\d+|(?<=remaining\()\d+|(?<="RaftTerm" : )\d+',
@@ -36,7 +36,7 @@ def replace_once(page: str, old: str, new: str) -> str:
 
 @pytest.mark.slow
 def test_first_steps_print_the_documented_output(reader: Reader) -> None:
-    page = (ROOT / "docs" / "first-steps.md").read_text()
+    page = manual_page("first-steps.md")
     # In a sample, any key with an ID would match any other, and any revision too.
     page = VARYING.sub("…", page).replace("```output", "```text")
     # Without make, because it could install into the checkout's environment.

@@ -12,7 +12,7 @@ from tests.docs.manual import ROOT
 
 pytestmark = pytest.mark.slow
 
-PAGES = ("README.md", "docs/python-client.md", "docs/python-connections.md", "docs/locks.md")
+PAGES = ("README.md", "docs/use/python-client.md", "docs/use/locks.md")
 # What the manual describes only in prose
 PROSE = """
 from pyetcd.client import AsyncClient, Client, Get

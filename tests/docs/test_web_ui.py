@@ -1,4 +1,4 @@
-"""The reverse proxy of docs/ui.md, in front of a member from `pyetcd init`."""
+"""The reverse proxy of docs/other-setups/proxies.md, in front of a member from `pyetcd init`."""
 
 import json
 from urllib.error import HTTPError
@@ -40,7 +40,9 @@ def test_visitors_behind_the_reverse_proxy_log_in_with_passwords(tmp_path):
             "/etc/nginx/ui.pem": cert,
             "/etc/nginx/ui-key.pem": key,
         }
-        with running_nginx(nginx_server("ui.md", replacements), port, tmp_path):
+        with running_nginx(
+            nginx_server("Serve the web UI behind nginx", replacements), port, tmp_path
+        ):
             assert post("/ui/caller", {})["message"] == "etcdserver: user name is empty"
             login = {"name": "root", "password": cluster.deployment.root_password}
             token = post("/v3/auth/authenticate", login)["token"]

@@ -31,7 +31,7 @@ from tests.releases.outputs import outputs
 OFFERS = Path(__file__).with_name("offers")
 # Between a function and a parameter without a default value.
 NEEDS = " needs "
-# The public modules, as docs/upgrades.md lists them
+# The public modules, as docs/operate/upgrades.md lists them
 MODULES = (
     "raft",
     "raft.objects",

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from scripts.harness.page import manual_page
 from scripts.harness.processes import free_port, wait_for
 
 NGINX = shutil.which("nginx") or ""
@@ -60,9 +61,9 @@ def listening(port: int, *command: object, directory: Path) -> Iterator[None]:
             process.kill()
 
 
-def nginx_server(page: str, replacements: Mapping[str, object]) -> str:
-    """Return the nginx configuration on a page of the manual, adapted to this machine."""
-    text = (Path(__file__).parents[2] / "docs" / page).read_text()
+def nginx_server(heading: str, replacements: Mapping[str, object]) -> str:
+    """Return the nginx configuration under a heading of the manual, adapted to this machine."""
+    text = manual_page("proxies.md").partition(f"## {heading}\n")[2]
     server = text.partition("```nginx")[2].partition("```")[0]
     for printed, actual in replacements.items():
         assert printed in server

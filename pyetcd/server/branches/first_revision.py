@@ -45,7 +45,7 @@ def raised_revisions(
     if exceeds_32_bits(restored or max(current), max(first)):
         log.warning(
             "revisions now exceed 2^31, so clients that keep them in 32 bits will fail; see"
-            " docs/restore.md"
+            " docs/operate/backups.md"
         )
     elif exceeds_32_bits(max(first), max(first) + SKIPPED_REVISIONS):
         log.warning(

@@ -1,4 +1,4 @@
-"""The exercise in docs/learn-raft.md, in which readers write their own core and a judge checks it.
+"""The exercise in learn-raft.md, in which readers write their own core and a judge checks it.
 
 - `skeleton.txt` is the file that the reader fills in.
 - `steps` has the scripts for the four steps. `search` runs the commands that `random_commands`

@@ -6,7 +6,7 @@ from typing import Final
 
 from raft.lab.mutants import MUTANTS
 
-# For each bug, the section of docs/learn-raft.md that explains the rule it violates.
+# For each bug, the section of raft/lab/learn-raft.md that explains the rule it violates.
 SECTIONS: Final = {
     "acknowledge_entries_before_write": "Persistence",
     "append_after_a_different_entry": "Conflicting logs",

@@ -25,8 +25,8 @@ from raft.lab.words import LabError
 from raft.sim.describe import describe_envelope
 
 _DONE: Final = (
-    f"All {len(STEPS)} steps passed: your Raft is complete. Next, docs/more-raft.md explains what "
-    "real systems add, such as linearizable reads and membership changes."
+    f"All {len(STEPS)} steps passed: your Raft is complete. Next, raft/lab/more-raft.md explains "
+    "what real systems add, such as linearizable reads and membership changes."
 )
 
 
@@ -122,7 +122,7 @@ def _explain(mistake: Mistake, step: Step, paper: Paper) -> Iterator[str]:
         yield from [line] if line.startswith(" ") else wrap(line, paper.width)
     if mistake.rule:
         yield ""
-        why = f'docs/learn-raft.md, "{SECTIONS[mistake.bug]}"' if mistake.bug else step.section
+        why = f'raft/lab/learn-raft.md, "{SECTIONS[mistake.bug]}"' if mistake.bug else step.section
         yield f"Why: {why}"
     if mistake.bug:
         yield f"To see what this bug can cause: python -m raft.lab simulate without={mistake.bug}"

@@ -42,7 +42,7 @@ _CONTAINERS: Final = (dict, list, tuple)
 _PAUSE: Final = 10_000_000_000
 ADVICE: Final = (
     "If you have changed the program, pass a higher `version` to raft.Server, and see 'Change your "
-    "program' in docs/raft-library.md. Otherwise, `apply` uses a clock, random numbers, files or "
+    "program' in raft/README.md. Otherwise, `apply` uses a clock, random numbers, files or "
     "the order of a set, `capture` or `digest` does not sort a set, or a machine is faulty. Keep "
     "all directories until you know which state is right"
 )

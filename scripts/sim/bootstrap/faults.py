@@ -151,7 +151,7 @@ class Faults:
     async def _roll_back(self, machine: Machine) -> None:
         """Restore an earlier copy of the disk, while there is a leader to detect the rollback.
 
-        Raft cannot survive a stale copy that goes undetected; see docs/recovery.md.
+        Raft cannot survive a stale copy that goes undetected; see docs/operate/recovery.md.
         """
         site = self._site
         await self._heal(machine)

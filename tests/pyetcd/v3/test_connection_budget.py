@@ -14,7 +14,7 @@ from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.support.http import Wire, never, request
 from tests.support.http2 import field
 
-# Per connection, in docs/limits.md
+# Per connection, in docs/reference/limits.md
 DOCUMENTED_STREAMS = 100_000
 # What etcd's Go client sends with each stream, besides the deadline
 GO_HEADERS = {

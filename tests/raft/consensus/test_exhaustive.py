@@ -7,7 +7,7 @@ import pytest
 from tests.mutants.small_cases import reuse_contexts_after_a_restart
 from tests.raft.consensus.explorer import LONG_SEARCHES, SEARCHES, Bounds, Budget, Explorer
 
-MANUAL = Path(__file__).parents[3] / "docs" / "verification.md"
+GUIDE = Path(__file__).parents[2] / "faults.md"
 
 
 @pytest.mark.slow
@@ -28,8 +28,8 @@ def test_search_shows_the_shortest_way_to_a_stale_read(monkeypatch: pytest.Monke
         Explorer(Bounds(Budget(writes=1, reads=2, restarts=1))).explore()
 
 
-def test_manual_states_exactly_these_bounds() -> None:
-    section = MANUAL.read_text().partition("## Exhaustive checks")[2].partition("\n## ")[0]
+def test_guide_states_exactly_these_bounds() -> None:
+    section = GUIDE.read_text().partition("### Exhaustive search")[2].partition("\n#")[0]
     assert [line for line in section.splitlines() if line.startswith("- ")] == [
         f"- {bounds}" for bounds in (*SEARCHES, *LONG_SEARCHES)
     ]

@@ -1,4 +1,4 @@
-"""A complete solution of the exercise in docs/learn-raft.md."""
+"""A complete solution of the exercise in raft/lab/learn-raft.md."""
 
 from raft.interfaces import Ready, Write
 from raft.lab.exercise import find_voters

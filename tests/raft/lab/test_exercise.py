@@ -18,7 +18,7 @@ from raft.lab.session import Session
 from raft.lab.words import LabError
 from scripts.harness.page import blocks, missing_lines
 
-PAGE = Path(__file__).parents[3] / "docs" / "learn-raft.md"
+PAGE = Path(__file__).parents[3] / "raft" / "lab" / "learn-raft.md"
 SOLUTION = Path(__file__).with_name("solution.py").read_text()
 
 
@@ -42,7 +42,9 @@ def test_solution_passes_every_step(tmp_path: Path) -> None:
     assert [line.split() for line in report[1 : len(STEPS) + 1]] == [
         [str(number), step.name, "passed"] for number, step in enumerate(STEPS, 1)
     ]
-    assert "All 4 steps passed: your Raft is complete. Next, docs/more-raft.md" in " ".join(report)
+    assert "All 4 steps passed: your Raft is complete. Next, raft/lab/more-raft.md" in " ".join(
+        report
+    )
 
 
 @pytest.mark.slow

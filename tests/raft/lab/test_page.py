@@ -14,8 +14,8 @@ from raft.lab.prompt import PROMPT
 from raft.lab.session import Session
 from scripts.harness.page import blocks, missing_lines
 
-DOCS = Path(__file__).parents[3] / "docs"
-PAGES = [DOCS / "learn-raft.md", DOCS / "more-raft.md"]
+LAB = Path(__file__).parents[3] / "raft" / "lab"
+PAGES = [LAB / "learn-raft.md", LAB / "more-raft.md"]
 TEXT = "\n".join(page.read_text() for page in PAGES)
 SECTIONS = TEXT.split("\n## ")
 

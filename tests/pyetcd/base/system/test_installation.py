@@ -93,8 +93,8 @@ def test_program_of_a_library_that_was_installed_first_learns_of_the_conflict(
 @pytest.mark.parametrize(
     ("package", "name", "hint"),
     [
-        ("pyetcd.client", "Watcher", "pyetcd.client.v2, .* docs/v2-api.md"),
-        ("raft", "found_cluster", "raft.bootstrap; see docs/raft-library.md"),
+        ("pyetcd.client", "Watcher", "pyetcd.client.v2, .* docs/reference/v2-api.md"),
+        ("raft", "found_cluster", "raft.bootstrap; see raft/README.md"),
     ],
 )
 def test_moved_name_raises_an_import_error_with_its_new_location(

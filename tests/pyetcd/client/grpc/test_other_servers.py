@@ -108,7 +108,7 @@ async def test_nginx(etcd: Server, tmp_path: Path, capsys, protocol: str, forwar
         "/etc/nginx/etcd.pem": cert,
         "/etc/nginx/etcd-key.pem": key,
     }
-    server = nginx_server("python-connections.md", replacements)
+    server = nginx_server("Forward gRPC through nginx", replacements)
     if forward == "proxy":
         server = re.sub(r"location ~[^}]*}", "", server)
     with running_nginx(server, port, tmp_path):

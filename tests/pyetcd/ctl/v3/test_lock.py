@@ -224,7 +224,7 @@ def test_cron_recipe_of_the_manual_runs_the_job_once_per_day(etcd: Server, tmp_p
         (tmp_path / name).chmod(0o755)
 
     root = Path(__file__).parents[4]
-    (recipe,) = re.findall(r"0 3 \* \* \* (.*)", (root / "docs/pyetcdctl.md").read_text())
+    (recipe,) = re.findall(r"0 3 \* \* \* (.*)", (root / "docs/use/locks.md").read_text())
     assert "%" not in recipe, "cron takes % for the end of the line"
     environment = os.environ | {"PYTHON": sys.executable, "ETCDCTL_ENDPOINTS": etcd.url}
     environment["PATH"] = f"{tmp_path}:{environment['PATH']}"

@@ -70,13 +70,6 @@ def show_history(page: Page) -> None:
     page.get_by_text("Revision 3 changed").click()
 
 
-def show_deleted_keys(page: Page) -> None:
-    """Show the keys that can be restored."""
-    page.get_by_role("link", name="Keys").click()
-    page.get_by_role("button", name="Deleted keys").click()
-    page.get_by_role("button", name="Restore").first.wait_for()
-
-
 def main() -> None:
     """Make all pictures."""
     with local_cluster(), sync_playwright() as playwright:
@@ -84,13 +77,8 @@ def main() -> None:
         browser = playwright.chromium.launch(
             executable_path=shutil.which("chromium"), args=["--no-sandbox"]
         )
-        for name, show, width, height, colors in (
-            ("keys", show_history, 1120, 800, "light"),
-            ("phone", show_deleted_keys, 390, 700, "dark"),
-            ("cluster", show_election, 1120, 860, "light"),
-        ):
-            size = {"width": width, "height": height}
-            page = browser.new_page(viewport=size, color_scheme=colors)
+        for name, show, height in (("keys", show_history, 800), ("cluster", show_election, 860)):
+            page = browser.new_page(viewport={"width": 1120, "height": height})
             page.goto(f"http://127.0.0.1:{BASE_PORT - 1}/")
             show(page)
             page.screenshot(path=PICTURES / f"{name}.png")

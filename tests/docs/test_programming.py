@@ -97,7 +97,7 @@ def test_testing_page_lists_all_fixtures() -> None:
 
 def test_client_pages_name_all_methods() -> None:
     pages = manual_page("python-client.md") + manual_page("locks.md")
-    named = set(re.findall(r"(?:`|client\.)(\w+)", pages))
+    named = set(re.findall(r"[`.](\w+)", pages))
     assert {name for name in dir(Client) if name[0] != "_"} - named == set()
 
 

@@ -20,7 +20,7 @@ def test_certificate_identifies_the_user_unless_the_client_has_a_password(
 ) -> None:
     monitor = init_cluster.deployment.add_client("monitor")
     users = first_block("users.md", "Create users and grant permissions")
-    connect = first_block("python-client.md", "Connect with TLS and a password")
+    connect = first_block("python-client.md", "Pass certificates and a password in code")
     connect = connect.replace(
         "client = ", 'members = open("pyetcdctl.endpoints").read().strip().split(",")\nclient = '
     ).replace(

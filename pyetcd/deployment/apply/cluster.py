@@ -114,7 +114,7 @@ class Cluster:
         return _view_of(results.values())
 
     def health(self, view: View) -> Health | None:
-        """Return the verdict of the best informed member, or None if it does not respond."""
+        """Return the verdict of the best informed member, or None if no member responds."""
 
         async def ask(url: str) -> Health:
             async with self._connect(url) as endpoints:
@@ -124,8 +124,10 @@ class Cluster:
             tolerance = int(verdict["failure_tolerance"])
             return Health(verdict["status"], verdict["summary"], tolerance, tuple(issues))
 
-        with suppress(ClientError, LookupError, ValueError):
-            return asyncio.run(ask((view.best_informed if view.is_serving else view.probes[0]).url))
+        leader_first = [view.best_informed, *view.ready] if view.is_serving else view.probes
+        for url in dict.fromkeys(probe.url for probe in leader_first):
+            with suppress(ClientError, LookupError, ValueError):
+                return asyncio.run(ask(url))
         return None
 
     def lacks_authentication(self) -> bool:

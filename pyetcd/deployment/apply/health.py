@@ -40,7 +40,7 @@ class Issue(NamedTuple):
         return (self.check, self.member) == (later.check, later.member)
 
 
-UNKNOWN: Final = Issue("warning", "unknown", "No member reports the health of the cluster.")
+UNKNOWN: Final = Issue(_CRITICAL, "unknown", "No member reports the health of the cluster.")
 
 
 class Health(NamedTuple):

@@ -89,6 +89,16 @@ class Monitor:
         limit = f"the --timeout of {self._timeout_seconds:g} s"
         return Failure(waiting[0], f"has not come up within {limit}", errors)
 
+    def require_health(self) -> Health:
+        """Return the verdict with which a change will be compared. Raises InitError."""
+        for view in self.views(SETTLE_SECONDS, "a report of the cluster's health"):
+            if health := self.cluster.health(view):
+                return health
+        raise InitError(
+            "no member reports the health of the cluster, so the next change could not be checked"
+            " and was not made; see pyetcdctl health, or pass --ignore-health"
+        )
+
     def await_health(self, select: Callable[[Health], list[Issue]]) -> list[Issue]:
         """Wait until the cluster has none of the selected issues. Return those that remain."""
         issues: list[Issue] = []

@@ -88,7 +88,7 @@ class Rollout:
                 case Action.START | Action.UPDATE | Action.RESTART:
                     if step.starts and self.survey.installed[step.machine].service.is_running:
                         self._require_spare(step.machine)
-                    self._activate(step)
+                    self._activate(step, self._health_before())
                 case Action.UNINSTALL:
                     self.uninstall(step.machine)
 
@@ -150,6 +150,10 @@ class Rollout:
     def _require_spare(self, machine: Machine) -> None:
         if not self._allow_downtime:
             self._monitor.require_spare(machine)
+
+    def _health_before(self) -> Health | None:
+        """Return what a step is measured against, or None if the user wants no comparison."""
+        return None if self._ignore_health else self._monitor.require_health()
 
     def _install(self, step: Step) -> None:
         self.install(step.machine, "restart" if step.starts else "none")
@@ -238,16 +242,18 @@ class Rollout:
 
     def _join(self, step: Step) -> None:
         machine, desired = step.machine, self._desired[step.machine]
+        before = self._health_before()
         if self.survey.installed[machine].has_data:
             # It is the data of a member that was removed, which would refuse to start.
             self.remotes[machine].run("set_aside", desired.data_dir, desired.wal_dir)
         membership.add(self._monitor, machine)
-        self._activate(step)
+        self._activate(step, before)
 
     def _move(self, step: Step) -> None:
         machine = step.machine
         if step.starts:
             self._require_spare(machine)
+        before = self._health_before()
         for origin in self.survey.origins(machine):
             self.remotes[origin].run("stop")
         try:
@@ -255,7 +261,7 @@ class Rollout:
         except InitError:
             self._move_back(machine)
             raise
-        self._activate(step)
+        self._activate(step, before)
 
     def _move_back(self, machine: Machine) -> None:
         try:
@@ -265,11 +271,10 @@ class Rollout:
             for origin in self.survey.origins(machine):
                 self.remotes[origin].run("start")
 
-    def _activate(self, step: Step) -> None:
+    def _activate(self, step: Step, before: Health | None) -> None:
         """Change a machine, and wait until the cluster is as healthy as before, or undo that."""
-        machine, view = step.machine, self._cluster.view()
-        was_up = is_up(self._desired[machine], view)
-        before = None if self._ignore_health else self._cluster.health(view)
+        machine = step.machine
+        was_up = is_up(self._desired[machine], self._cluster.view())
         fault = regression = None
         try:
             self._install(step)

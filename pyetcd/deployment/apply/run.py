@@ -241,7 +241,8 @@ class Run:
             )
         if not is_announced or not risks <= self._accepted:
             self._propose(survey, steps, warning)
-        if steps and not self._has_changed and survey.view.is_serving:
+        needs_verdict = bool(steps) and not self._has_changed and survey.view.is_serving
+        if needs_verdict:
             self._health = connections.cluster.health(survey.view)
         if steps or revoking or connections.takes_over:
             connections.claim(survey)
@@ -249,6 +250,8 @@ class Run:
             connections.revoke(survey)
         if not steps:
             return
+        if needs_verdict and self._health is None and not self._options.ignore_health:
+            self._health = Monitor(connections.cluster, 0, self._say).require_health()
         self._has_changed = True
         try:
             if len(connections.faulty) == faults:

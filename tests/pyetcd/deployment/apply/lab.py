@@ -52,6 +52,8 @@ class Lab:
         self.now = 0
         # Called with "before EVENT" and "after EVENT", also for saving the folder
         self.observer: Callable[[str], None] = lambda _: None
+        # Whether each of the next requests for the cluster's health fails
+        self.lost_verdicts: Iterator[bool] = iter(())
         # By the machine's identity, the ID of the run that has locked it
         self.locks: dict[int, str] = {}
         # The arguments of the last restore
@@ -385,7 +387,8 @@ class _Cluster:
         return self._lab.world.view(self._urls, client)
 
     def health(self, view: View) -> Health | None:
-        return self._lab.world.health() if view.probes else None
+        is_lost = next(self._lab.lost_verdicts, False)
+        return self._lab.world.health() if view.probes and not is_lost else None
 
     def lacks_authentication(self) -> bool:
         return not self._lab.world.has_authentication

@@ -1,5 +1,6 @@
 """Success means that the cluster is as healthy as before, and one faulty machine blocks nothing."""
 
+from itertools import chain, repeat
 from pathlib import Path
 
 import pytest
@@ -54,6 +55,42 @@ def test_a_change_that_harms_the_health_is_reverted(
     assert (having(lab, setting), lab.now - began < limit) == ([], True)
     (ADMIN / "shared.env").write_bytes(shared)
     assert lab.apply().events == []
+
+
+@pytest.mark.parametrize("answered", range(4))
+def test_a_lost_verdict_skips_no_comparison(lab: Lab, answered: int) -> None:
+    lab.deploy()
+    lab.set(BAD_BACKUPS)
+    lab.lost_verdicts = iter([False] * answered + [True])
+    lab.fail("--timeout 20s")
+    assert having(lab, BAD_BACKUPS) == []
+
+
+def test_a_lost_first_verdict_does_not_weaken_the_last_comparison(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("add node4=10.0.0.4")
+    lab.set(BAD_BACKUPS, "members/node4.env")
+    lab.lost_verdicts = iter([True])
+    assert "new problems:" in lab.fail("--timeout 20s").output
+
+
+@pytest.mark.parametrize("answered", [0, 1])
+@pytest.mark.parametrize("command", ["renew", "add node4=10.0.0.4", "move node3=10.0.0.4"])
+def test_no_member_is_changed_without_a_verdict(lab: Lab, command: str, answered: int) -> None:
+    lab.deploy()
+    lab.init(command)
+    lab.lost_verdicts = chain([False] * answered, repeat(True))
+    result = lab.fail("--allow-downtime")
+    assert "pass --ignore-health" in result.output
+    assert {event.split()[0] for event in result.events} <= {"claim", "revoke", "prepare"}
+    lab.apply("--allow-downtime --ignore-health")
+    lab.check_converged()
+
+
+def test_a_new_cluster_without_a_verdict_is_no_success(lab: Lab) -> None:
+    lab.lost_verdicts = repeat(True)
+    lab.init(members(1))
+    assert "new problems:\n  No member reports the health" in lab.fail(source("1")).output
 
 
 def test_a_harmful_change_is_reverted_after_an_interruption(lab: Lab) -> None:

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from pyetcd.deployment.apply import relay
-from pyetcd.deployment.apply.cluster import Cluster
+from pyetcd.deployment.apply.cluster import Cluster, View
 from pyetcd.deployment.apply.remote import Relay
 from pyetcd.deployment.apply.tunnel import Routes
 from pyetcd.deployment.authority import KeyPair
@@ -100,6 +100,15 @@ def test_a_member_whose_name_only_ssh_knows_is_asked_through_its_machine(
         health = cluster.health(view)
     assert health is not None
     assert health.tolerance == 0
+
+
+def test_another_member_is_asked_if_the_leader_reports_no_health(
+    etcd: Server, url: str, read: Read
+) -> None:
+    cluster = Cluster(read, etcd.endpoints)
+    [follower] = cluster.view().probes
+    probes = (follower._replace(url=url), follower._replace(member_id=0))
+    assert cluster.health(View(probes)) is not None
 
 
 def test_a_machine_that_cannot_connect_to_its_own_member_is_bypassed(url: str, read: Read) -> None:

@@ -82,6 +82,7 @@ is a DNS name, or an IPv4 or IPv6 address of one of the machine's interfaces.
 Example: pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3"""
 
 _SOURCE: Final = "pyetcd.tar.gz"
+_RELOADED: Final = "\nMembers that run with `pyetcd start` load these files without a restart."
 # The commands that change an existing cluster, and their arguments
 _TAKES: Final = {
     "add": "one NAME=HOST",
@@ -247,14 +248,15 @@ def _after_create(cluster: ClusterFolder, backups: str, by_hand: bool) -> Iterat
 
 
 def _is_local(cluster: ClusterFolder) -> bool:
-    return all(machine.is_loopback for machine in cluster.machines)
+    """Return whether the members run from their folders, as opposed to being installed."""
+    return not cluster.state.runs and all(machine.is_loopback for machine in cluster.machines)
 
 
 def _first_step(cluster: ClusterFolder) -> Iterator[str]:
     if _is_local(cluster):
         yield "\nNext, start each member in a terminal of its own:\n"
         for machine in cluster.machines:
-            yield f"  pyetcd start {_quote(cluster.path / machine.name)}"
+            yield _start(cluster, machine)
     else:
         yield "\nNext, install the members over SSH. CLONE is a clone of pyetcd's repository:\n"
         yield f"  {_apply(cluster)} --source CLONE"
@@ -262,14 +264,19 @@ def _first_step(cluster: ClusterFolder) -> Iterator[str]:
 
 def _add(cluster: ClusterFolder, machine: Machine, by_hand: bool) -> Iterator[str]:
     cluster.add_member(machine)
-    url = shlex.quote(machine.url(PEER_PORT))
+    register = f"  {_ctl(cluster)} member add {machine.name} --learner {_peer_urls(machine)}"
     yield f"Wrote {cluster.path / machine.name}, and added it to the other folders' member lists."
+    if _is_local(cluster) and not by_hand:
+        yield "\nRegister and start it. Ignore the settings that `member add` prints:\n"
+        yield register
+        yield _start(cluster, machine)
+        return
     yield f"\nTo add it to the cluster, run `{_apply(cluster)}`."
     if not by_hand:
         return
     yield "\nTo do that by hand instead, register and install the member. It starts voting once it"
     yield "has caught up. Ignore the settings that `member add` prints:\n"
-    yield f"  {_ctl(cluster)} member add {machine.name} --learner --peer-urls={url}"
+    yield register
     yield from _install(cluster, [machine], with_source=True)
     yield "\nThen give the other machines the new list:\n"
     yield from _install(cluster, cluster.machines[:-1], with_source=False)
@@ -280,9 +287,15 @@ def _add(cluster: ClusterFolder, machine: Machine, by_hand: bool) -> Iterator[st
 def _move(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
     if cluster.move_member(machine) == machine:
         yield f"{machine.name} is already at {machine.host}."
-        yield f"If that is a new machine, run `{_apply(cluster)}` to install the member on it."
+        if not _is_local(cluster):
+            yield f"If that is a new machine, run `{_apply(cluster)}` to install the member on it."
         return
     yield f"Changed the address of {machine.name} to {machine.host} in all folders."
+    if _is_local(cluster):
+        yield "\nRestart the member. Then look up its ID, and tell the cluster its new address:\n"
+        yield f"  {_ctl(cluster)} member list"
+        yield f"  {_ctl(cluster)} member update ID {_peer_urls(machine)}"
+        return
     yield f"\nTo move the member, run `{_apply(cluster)}`. Then give the clients the new endpoints."
     yield "That also revokes the certificates that it had at the old address."
     yield from _after_loss(cluster, "the old machine")
@@ -292,6 +305,11 @@ def _remove(cluster: ClusterFolder, name: str) -> Iterator[str]:
     cluster.remove_member(name)
     yield f"Took {name} off the member lists in all folders."
     yield from _fault_tolerance(cluster)
+    if _is_local(cluster):
+        yield "\nLook up its ID, remove it from the cluster, and stop it:\n"
+        yield f"  {_ctl(cluster)} member list"
+        yield f"  {_ctl(cluster)} member remove ID"
+        return
     yield f"\nTo remove it from the cluster and revoke its certificates, run `{_apply(cluster)}`."
     yield from _after_loss(cluster, "its machine")
 
@@ -303,13 +321,18 @@ def _revoke(cluster: ClusterFolder, name: str) -> Iterator[str]:
         yield f"Revoked {count} certificate{'s' * (count != 1)} of {cluster.name_of(folder)}."
     else:
         yield f"All certificates of {cluster.name_of(folder)} are already revoked in the folder."
-    yield f"\nTo put that into effect, run `{_apply(cluster)}`, or install the members' folders."
+    if _is_local(cluster):
+        yield _RELOADED
+    else:
+        yield (
+            f"\nTo put that into effect, run `{_apply(cluster)}`, or install the members' folders."
+        )
     if folder == cluster.admin:
         yield f"\n{folder} has a new certificate. If the whole folder is lost, that is not enough,"
         yield "because it holds the CA keys: run `pyetcd init rotate`, and change root's password."
     elif folder.parent != cluster.path:
         yield f"To give {folder.name} a new certificate, use `pyetcd init client` or `proxy` again."
-    else:
+    elif not _is_local(cluster):
         if folder in cluster.holders():
             yield f"\n{folder.name} stays a member, and its machine gets new keys. If someone else"
             yield f"controls that machine, run `pyetcd init remove {folder.name}` before you apply."
@@ -328,6 +351,10 @@ def _after_loss(cluster: ClusterFolder, machine: str) -> Iterator[str]:
 def _rotate(cluster: ClusterFolder) -> Iterator[str]:
     cluster.begin_rotation()
     yield "Added the new CAs to all folders, and issued new certificates for the clients."
+    if _is_local(cluster):
+        yield _RELOADED
+        yield "Only installed members can finish a rotation, so the old CAs stay trusted."
+        return
     yield f"\n1. Run `{_apply(cluster)}`, so that the members trust the new CAs."
     yield "2. Give all clients their new folders, and restart those that read them only once."
     yield "   These folders work only after step 1."
@@ -340,7 +367,7 @@ def _add_balancers(cluster: ClusterFolder, hosts: list[Host]) -> Iterator[str]:
     cluster.add_balancers(hosts)
     yield f"The members' server certificates now also name {', '.join(map(str, hosts))}."
     yield f"To undo that, edit {cluster.admin / BALANCER_LIST}."
-    yield f"\nTo install them, run `{_apply(cluster)}`. Members load them without a restart."
+    yield _deliver_certificates(cluster)
 
 
 def _add_proxy(cluster: ClusterFolder, name: str) -> Iterator[str]:
@@ -351,7 +378,7 @@ def _add_proxy(cluster: ClusterFolder, name: str) -> Iterator[str]:
 
 def _describe_folder(cluster: ClusterFolder, folder: Path, holder: str) -> Iterator[str]:
     yield f"Wrote {folder}. Give the {holder} its ca.pem, client.pem and client-key.pem."
-    if cluster.state.rotation == TRUSTING:
+    if cluster.state.rotation == TRUSTING and not _is_local(cluster):
         yield f"The certificate is from the new CA, so it works once `{_apply(cluster)}` has run."
     yield from describe_predecessors(cluster, folder)
     yield f"\nEndpoints: {endpoints(cluster.machines)}"
@@ -371,16 +398,16 @@ def _add_client(cluster: ClusterFolder, user: str, prefixes: list[str]) -> Itera
     if user == "root":
         yield "\nThis certificate has full access to the cluster."
         return
+    for prefix in prefixes:
+        if prefix[-1].isalnum():
+            yield f"\nNote that the prefix {prefix} also covers keys such as {prefix}2/secret."
     if not prefixes:
         yield f"\nCreate the user, and grant it access, for example to the prefix {user}/:\n"
+    elif _is_local(cluster):
+        yield "\nCreate the user, and grant it access:\n"
     else:
         yield f"\nTo create the user and its role, run `{_apply(cluster)}`."
-        for prefix in prefixes:
-            if prefix[-1].isalnum():
-                yield f"Note that the prefix {prefix} also covers keys such as {prefix}2/secret."
-        if cluster.state.runs or not _is_local(cluster):
-            return
-        yield "If you run the members with `pyetcd start`, use these commands instead:\n"
+        return
     yield f"  {ctl} user add {user} --no-password"
     yield f"  {ctl} role add {user}"
     for prefix in prefixes or [f"{user}/"]:
@@ -395,13 +422,19 @@ def _renew(cluster: ClusterFolder, by_hand: bool) -> Iterator[str]:
     yield f"Issued new certificates and keys, which expire in {days} days."
     yield "This revokes nothing: the old ones work until they expire. To lock someone out, use"
     yield "`pyetcd init revoke`."
-    yield f"\nTo install them, run `{_apply(cluster)}`. Members load them without a restart."
+    yield _deliver_certificates(cluster)
     if by_hand:
         yield "\nTo install them by hand instead:\n"
         yield from _install(cluster, cluster.machines, with_source=False)
     if clients := cluster.clients():
         yield "\nThen give the clients their new files:\n"
         yield from (f"  {_quote(folder)}" for folder in clients)
+
+
+def _deliver_certificates(cluster: ClusterFolder) -> str:
+    if _is_local(cluster):
+        return _RELOADED
+    return f"\nTo install them, run `{_apply(cluster)}`. Members load them without a restart."
 
 
 def _fault_tolerance(cluster: ClusterFolder) -> Iterator[str]:
@@ -425,6 +458,14 @@ def _install(
 def _apply(cluster: ClusterFolder) -> str:
     """Return the command that applies this cluster from the current directory."""
     return "pyetcd apply" + ("" if is_default(cluster.path) else f" --dir {_quote(cluster.path)}")
+
+
+def _start(cluster: ClusterFolder, machine: Machine) -> str:
+    return f"  pyetcd start {_quote(cluster.path / machine.name)}"
+
+
+def _peer_urls(machine: Machine) -> str:
+    return f"--peer-urls={shlex.quote(machine.url(PEER_PORT))}"
 
 
 def _ctl(cluster: ClusterFolder) -> str:

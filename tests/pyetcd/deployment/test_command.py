@@ -25,11 +25,13 @@ from tests.pyetcd.deployment.clusters import (
     NODE1,
     OVERRIDES,
     append,
+    change,
     connects,
     contents,
     create,
     init,
     refusal,
+    restore,
     settings,
 )
 
@@ -419,3 +421,28 @@ def test_impossible_move_or_removal_is_refused() -> None:
     assert "needs its own machine" in refusal("move", "a=10.0.0.2")
     init("remove", "b")
     assert "a is the only member" in refusal("remove", "a")
+
+
+@pytest.mark.parametrize(
+    ("command", "advice"),
+    [
+        ("add c=127.0.0.3", "--peer-urls=https://127.0.0.3:2380\n  pyetcd start cluster/c\n"),
+        ("move b=127.0.0.2", "b is already at 127.0.0.2"),
+        ("move b=127.0.0.3", "member update ID --peer-urls=https://127.0.0.3:2380\n"),
+        ("remove b", "member remove ID\n"),
+        ("client web --prefix web/", "user grant-role web web\n"),
+        ("balancer lb.example.com", "without a restart"),
+        ("revoke b", "without a restart"),
+        ("renew", "without a restart"),
+        ("rotate", "the old CAs stay trusted"),
+    ],
+)
+def test_apply_is_suggested_on_loopback_only_once_it_has_run(command: str, advice: str) -> None:
+    init("a=127.0.0.1", "b=127.0.0.2")
+    files = contents(CLUSTER)
+    output = init(*command.split())
+    assert advice in output
+    assert "apply" not in output
+    restore(files)
+    change(lambda folder: folder.state.runs.append("1"))
+    assert "`pyetcd apply`" in init(*command.split())

@@ -4,6 +4,7 @@ The manual links a name to the source file that defines it, as in [`Client.put`]
 also works in plain Markdown. If the reference describes that name, the site links there instead.
 """
 
+import os
 import re
 from collections import defaultdict
 from collections.abc import Iterator
@@ -26,9 +27,7 @@ PAGES = {
 }
 # Classes that users reach only through attributes, such as `client.auth`
 UNEXPORTED = {"pyetcd.client.v2": ["members.Members", "auth.Auth"]}
-SOURCE_LINK = re.compile(
-    r"\[`(?P<name>[\w.]+)(?:\(\))?`\]\((?P<root>(?:\.\./)*)(?P<file>[\w/]+\.py)\)"
-)
+SOURCE_LINK = re.compile(r"\[`(?P<name>[\w.]+)(?:\(\))?`\]\((?P<file>[\w./]+\.py)\)")
 
 # The identifiers of the entries, by the file that defines them and their own name. Several classes
 # can inherit one method.
@@ -85,14 +84,17 @@ def prepare(described: Object | Alias) -> None:
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     """Point the links to source files at the reference, where it has an entry for their label."""
+    # hooks.py copies the pages from outside `docs` to `repository`.
+    folder = (ROOT / f"docs/{page.file.src_uri}".removeprefix("docs/repository/")).parent
 
     def relink(link: re.Match[str]) -> str:
         label = link[0].partition("](")[0] + "]"
         for uri, (_title, modules) in PAGES.items():
             if link["name"] in modules:
-                return f"{label}({link['root']}docs/{uri}#{link['name'].replace('.', '')})"
+                target = os.path.relpath(ROOT / "docs" / uri, folder)
+                return f"{label}({target}#{link['name'].replace('.', '')})"
         owner, _dot, name = link["name"].rpartition(".")
-        found = _entries[ROOT / link["file"], name]
+        found = _entries[(folder / link["file"]).resolve(), name]
         if found and owner[:1].isupper():
             found = [entry for entry in found if entry.endswith(f".{link['name']}")]
             if not found:

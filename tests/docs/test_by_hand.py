@@ -35,7 +35,7 @@ def test_members_are_restarted_replaced_added_and_removed(reader: Reader) -> Non
         reader.read(restart(3, "ETCD_INITIAL_CLUSTER_STATE=auto"))
         reader.read(shell("pyetcdctl health --wait"))
         reader.read(shell("pyetcdctl --endpoints 127.0.0.3:2379 get message | grep hello"))
-        reader.read(PAGE["Add, remove and replace members"], alone=True)
+        reader.read(PAGE["Change the membership"], alone=True)
 
 
 def test_documented_settings_admit_only_root(

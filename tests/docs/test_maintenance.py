@@ -157,7 +157,7 @@ def test_members_are_moved_and_replaced(deployed: Administrator, machines: Machi
         assert "cannot reach node1 (10.0.0.1)" in admin.fail("pyetcd apply")
         machines.boot("10.0.0.1")
         admin.run("pyetcd apply")
-    replacement = TASKS["Replace a failed member"].replace("10.0.0.13", "10.0.0.3")
+    replacement = TASKS["Replace a member"].replace("10.0.0.13", "10.0.0.3")
     with admin.writing():
         machines.destroy("10.0.0.13")
         admin.run(commands(replacement))

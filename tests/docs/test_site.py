@@ -31,7 +31,7 @@ BEST = {
     "etcd_server_has_leader": "metrics.html#leader-and-quorum",
     "pagination": "python-client.html#paginate-a-range",
     "add member": "maintenance.html#add-a-member",
-    "replace member": "maintenance.html#replace-a-failed-member",
+    "replace member": "maintenance.html#replace-a-member",
     "renew certificate": "tls.html#renew-the-certificates",
     "migrate from etcd": "migration.html",
     "torchrun": "v2-api.html#run-torchrun-pytorch-on-pyetcd",

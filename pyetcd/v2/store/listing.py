@@ -66,7 +66,7 @@ class Listing:
 
     def _texts(self) -> Iterator[str]:
         """Yield the JSON node by node. Uses a stack, as paths can be hundreds of levels deep."""
-        now = self.now
+        now = self.directory.read_time(self.now)
         yield f'{{"action":"{GET}","node":{self.directory.opening_text(now)}'
         stack = [_Level(self.directory)]
         while stack:
@@ -84,7 +84,7 @@ class Listing:
                 level.children = children
             for node in level.children:
                 separator, level.separator = level.separator, ","
-                value = node.value
+                value, now = node.value, node.read_time(self.now)
                 if value is None and self.recursive:
                     yield separator + node.opening_text(now)
                     stack.append(_Level(node))

@@ -75,6 +75,14 @@ class KeyNode:
         path, value = self.path, self.value or ""
         return 0 if path.isascii() and value.isascii() else overcount(path) + overcount(value)
 
+    def read_time(self, now: int) -> int:
+        """Return the time as of which a read shows this node, so that its TTL is never negative.
+
+        On a member that is cut off, `now` is an upper bound that keeps rising, although the node
+        may have been refreshed, or cluster time may stand still.
+        """
+        return now if self.expiration is None else min(now, self.expiration.time)
+
     def escaped_path(self) -> str:
         path = self.path
         if self._has_plain_path:

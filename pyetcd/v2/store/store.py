@@ -92,7 +92,7 @@ class Store:
             raise self._missing(path)
         self.stats.gets_success += 1
         if node.value is not None:
-            return Event(GET, self.index, path, node, None, now)
+            return Event(GET, self.index, path, node, None, node.read_time(now))
         return Listing(self.index, node, self._tree, recursive, sort, now)
 
     @property

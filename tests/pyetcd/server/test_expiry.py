@@ -150,12 +150,12 @@ def test_cluster_time_stops_without_a_leader():
 
 
 def request(cluster: SimulatedCluster, member: SimulatedMember, line: str) -> list[int]:
-    """Send a v2 request; the list receives the TTL in its response."""
+    """Send a v2 request; the list receives the TTL in its response, or 0 if it has none."""
     ttls: list[int] = []
     call = Call(
         cluster.world,
         10,
-        on_answer=lambda answer: ttls.append(json.loads(answer.body)["node"]["ttl"]),
+        on_answer=lambda answer: ttls.append(json.loads(answer.body)["node"].get("ttl", 0)),
         on_lost=lambda: None,
     )
     member.open(call, f"{line} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
@@ -176,3 +176,17 @@ def test_follower_that_applies_late_states_the_v2_ttl_that_is_left(ttl, left):
     read = request(cluster, follower, "GET /v2/keys/t") if ttl > 3 else []
     cluster.run(0.01)
     assert written + read == left
+
+
+@pytest.mark.slow
+def test_member_that_is_cut_off_shows_no_negative_v2_ttl():
+    cluster = SimulatedCluster(mixed_versions=False)
+    follower = cluster.followers[0]
+    request(cluster, follower, "PUT /v2/keys/t?ttl=3")
+    cluster.run(0.1)
+    for other in (cluster.leader, cluster.followers[1]):
+        cluster.block(other, follower)
+    cluster.run(20)
+    read = request(cluster, follower, "GET /v2/keys/t")
+    cluster.run(0.01)
+    assert read == [0]

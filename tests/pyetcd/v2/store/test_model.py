@@ -87,7 +87,7 @@ class Model:
         return fields
 
     def listed(self, node, now, *, recursive, top=True):
-        fields = self.shown(node, now)
+        fields = self.shown(node, min(now, node["expiration"] or now))
         if node is self.root:
             fields = {"dir": True}
         if "nodes" in node and (top or recursive):

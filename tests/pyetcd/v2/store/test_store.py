@@ -5,6 +5,7 @@ import json
 import pytest
 
 from pyetcd.protocol.v2_errors import (
+    SMALL_CHARACTERS,
     CompareFailed,
     DirectoryNotEmpty,
     KeyExists,
@@ -310,7 +311,18 @@ def test_ttl_is_computed_when_the_key_is_read(store):
     assert b'"ttl":7' in event.body()
     assert "ttl" not in read(store, "/f", NOW + 3 * SECOND)
     assert read(store, "/f", NOW + 1)["ttl"] == 3
-    assert read(store, "/f", NOW + 9 * SECOND)["ttl"] == -6
+
+
+@pytest.mark.parametrize("path", ["/", "/late", "/late/small", "/late/large"])
+@pytest.mark.parametrize("recursive", [False, True])
+def test_read_shows_no_ttl_for_an_overdue_node(store, path, recursive):
+    expiration = at(NOW + SECOND)
+    store.set("/late", "", NOW, directory=True, expiration=expiration)
+    store.set("/late/small", "v", NOW, expiration=expiration)
+    store.set("/late/large", "v" * (SMALL_CHARACTERS + 1), NOW, expiration=expiration)
+    body = b"".join(store.get(path, NOW + 9 * SECOND, recursive=recursive).chunks())
+    assert b'"expiration"' in body
+    assert b'"ttl"' not in body
 
 
 def test_invisible_change_has_an_index(store):

@@ -74,10 +74,13 @@ class Server:
     async def __aexit__(self, *_: object) -> None:
         """Transfer leadership, complete the requests in flight, and close the files.
 
-        If the task is cancelled meanwhile, this continues in the background.
+        If the task is cancelled meanwhile, the member drops its connections and closes its files.
         """
         try:
             await self._member.stop()
+        except asyncio.CancelledError:
+            await self._member.abort()
+            raise
         finally:
             self._close(None)
 

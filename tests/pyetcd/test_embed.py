@@ -17,6 +17,7 @@ from pyetcd.embed import MemberRemoved, Server
 from pyetcd.server.apply import Applier
 from raft import DiskStorage
 from scripts.harness.processes import free_port
+from tests.pyetcd.member_world import is_free
 from tests.support.polling import until
 
 pytestmark = pytest.mark.asyncio
@@ -195,6 +196,32 @@ async def test_stopped_member_is_freed(tmp_path: Path) -> None:
         while member() is not None:
             await asyncio.sleep(0.01)
             gc.collect()
+
+
+@pytest.mark.slow
+async def test_cancelled_exit_frees_the_ports_at_once(tmp_path: Path) -> None:
+    peer_port = free_port()
+    url, own = flags(tmp_path, {"a": peer_port}, "a")
+    client_port = int(url.rpartition(":")[2])
+    is_running = asyncio.Event()
+
+    async def program() -> None:
+        async with Server(*own):
+            is_running.set()
+            await asyncio.Future()
+
+    async with Client(url) as client:
+        task = asyncio.create_task(program())
+        await is_running.wait()
+        await client.set("/k", "v")  # An open connection makes a graceful exit wait.
+        task.cancel()
+        await until(lambda: is_free(client_port))
+        task.cancel()
+        await asyncio.wait([task])
+        assert task.cancelled()
+        assert is_free(peer_port)
+    async with Server(*own), Client(url) as client:
+        assert (await client.get("/k")).node.value == "v"
 
 
 async def test_invalid_flag_of_an_embedded_member_is_rejected() -> None:

@@ -31,23 +31,12 @@ from raft.messages import Propose
 from raft.transport.handshake import MAGIC, Hello
 from scripts.harness.processes import free_port
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
-from tests.pyetcd.member_world import World, in_loop
+from tests.pyetcd.member_world import World, in_loop, is_free
 from tests.support.polling import until
 
 
 def names_in(directory: Path) -> list[str]:
     return sorted(path.name for path in directory.iterdir())
-
-
-def is_free(port: int) -> bool:
-    """Tell whether a port can be bound."""
-    with closing(socket.socket()) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-        return True
 
 
 @pytest.mark.slow

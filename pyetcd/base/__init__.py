@@ -7,6 +7,7 @@ bbolt/         the file format of the bbolt database
 pyinstaller/   the hook that tells PyInstaller which modules to bundle
 scheduler.py   shares the event loop's time among long requests
 passwords.py   hashes and checks passwords in threads
+tasks.py       owns the background tasks of a component
 step_size.py   marks the constants that tests may shrink
 
 The client's distribution contains this package, but lacks the libraries that only a server uses.

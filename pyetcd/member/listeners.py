@@ -11,6 +11,7 @@ from pyetcd import ui
 from pyetcd.base.certificates.tls import Certificates
 from pyetcd.base.parsers.urls import address, is_secure
 from pyetcd.base.system.process import descriptor_limit
+from pyetcd.base.tasks import Tasks
 from pyetcd.config import Config
 from pyetcd.config.flags import DEFAULT_CLIENT_URLS
 from pyetcd.http import Handler, Limits, Listener, Router, bind, cors, not_found
@@ -72,7 +73,7 @@ class Listeners:
         """Route the requests of each port. `handlers` are the owners of the pages in `pages.py`."""
         self._config = config = server.config
         self._server = server
-        self._announcing: asyncio.Task[None] | None = None
+        self._tasks = Tasks()
 
         def create(handler: Handler, limits: Limits, **options: Any) -> Listener:
             return Listener(
@@ -139,7 +140,7 @@ class Listeners:
                 log.info("serving the web UI at %s/ui/", url)
         for url in config.listen_metrics_urls:
             log.info("serving metrics and health checks on %s", url)
-        self._announcing = asyncio.create_task(self._announce())
+        _ = self._tasks.spawn(self._announce())
 
     async def _announce(self) -> None:
         """Once the member is ready, log etcd's "serving" lines, which scripts wait for."""
@@ -170,7 +171,6 @@ class Listeners:
 
     async def close(self) -> None:
         """Drop all connections."""
-        if self._announcing is not None:
-            self._announcing.cancel()
+        self._tasks.cancel()
         for listener in (self.clients, self._metrics, self._peers):
             await listener.close(grace_seconds=0)

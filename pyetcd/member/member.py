@@ -7,7 +7,7 @@ directory and starts the components. Nothing is written until the flags are vali
 import asyncio
 import logging
 import random
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AsyncExitStack, ExitStack
 from dataclasses import replace
 from functools import partial
@@ -20,6 +20,7 @@ from pyetcd.base.certificates.tls import Certificates
 from pyetcd.base.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.base.passwords import Bcrypt
 from pyetcd.base.system import real_time as time
+from pyetcd.base.tasks import Tasks
 from pyetcd.config import AUTO, Config
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.member import bootstrap
@@ -63,8 +64,8 @@ MANY_BYTES: Final = 4 * 1024**2
 # one requires all later log entries, which by default have already been deleted.
 MAX_OLD_SNAPSHOT_BYTES: Final = 128 * 1024**2
 
-# The event loop holds only weak references to its tasks.
-_shutdowns: Final[set[asyncio.Task[None]]] = set()
+# A shutdown runs in a task of its own, so that it outlives a caller that is cancelled.
+_shutdowns: Final = Tasks()
 
 Die = Callable[[BaseException], None]
 
@@ -279,7 +280,7 @@ class RunningMember:
             environment.on_stage(member._explain_wait)
             await member._run(ports)
         except BaseException:
-            await asyncio.shield(_spawn(stack.aclose()))
+            await asyncio.shield(_shutdowns.spawn(stack.aclose()))
             raise
         opened.pop_all()  # The node now owns the log, and the listeners own the sockets.
         return member
@@ -380,14 +381,14 @@ class RunningMember:
         """
         if self._stopping is None:
             self._draining = asyncio.create_task(self._drain())
-            self._stopping = _spawn(self._stop_after(self._draining))
+            self._stopping = _shutdowns.spawn(self._stop_after(self._draining))
         await asyncio.shield(self._stopping)
 
     async def abort(self) -> None:
         """Drop all connections and close the files, as if the process had exited."""
         if self._draining is not None:
             self._draining.cancel()
-        self._stopping = self._stopping or _spawn(self._stack.aclose())
+        self._stopping = self._stopping or _shutdowns.spawn(self._stack.aclose())
         await asyncio.shield(self._stopping)
 
     async def _drain(self) -> None:
@@ -430,14 +431,6 @@ def storage_of(config: Config) -> raft.StorageConfig:
         max_snapshots=config.max_snapshots,
         max_old_snapshot_bytes=0 if is_number_given else MAX_OLD_SNAPSHOT_BYTES,
     )
-
-
-def _spawn(shutdown: Coroutine[None, None, None]) -> asyncio.Task[None]:
-    """Run a shutdown in a task that outlives its caller."""
-    task = asyncio.create_task(shutdown)
-    _shutdowns.add(task)
-    task.add_done_callback(_shutdowns.discard)
-    return task
 
 
 def _warnings(peer_urls: Urls) -> list[str]:

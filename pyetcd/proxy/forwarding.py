@@ -26,6 +26,7 @@ from yarl import URL
 from pyetcd.base.certificates.clients import context_for
 from pyetcd.base.parsers.urls import with_plain_zone
 from pyetcd.base.step_size import StepSize
+from pyetcd.base.tasks import Tasks
 from pyetcd.http import SAFE_METHODS, Request
 from pyetcd.http.response import BODYLESS
 from raft.transport.open_tls import report_open
@@ -131,15 +132,14 @@ class Relay:
             auto_decompress=False,
             middlewares=(_once,),
         )
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
 
     def start(self, request: Request, answering: Coroutine[None, None, None]) -> asyncio.Task[None]:
         """Handle a request in a task that is cancelled if the client disconnects.
 
         A half-close counts as a disconnect only for v2 watches and for the paths in `_CANCELED`.
         """
-        task = asyncio.get_running_loop().create_task(answering)
-        self._tasks.add(task)
+        task = self._tasks.spawn(answering)
         task.add_done_callback(partial(self._done, request))
         # If the response is streamed, the stream's own callback replaces this one.
         request.on_disconnect = task.cancel
@@ -147,7 +147,6 @@ class Relay:
         return task
 
     def _done(self, request: Request, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
         error = None if task.cancelled() else task.exception()
         if error is not None:
             request.crash(error)
@@ -185,9 +184,7 @@ class Relay:
         return response
 
     async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.close()
         await self._session.close()
 
     async def _pieces(self, body: bytes, limit: asyncio.Timeout) -> AsyncIterator[bytes]:

@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.base.step_size import StepSize
 from pyetcd.base.system.socket_options import detect_lost_peer
+from pyetcd.base.tasks import Tasks
 from pyetcd.proxy.endpoints import Endpoint, Endpoints
 
 log = logging.getLogger(__name__)
@@ -36,12 +37,10 @@ class Tunnels:
         self._connect_seconds = connect_seconds or None
         # The number of connections so far, used to pick endpoints in round-robin order
         self._count = 0
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
 
     def start(self, reader: StreamReader, writer: StreamWriter) -> None:
-        task = asyncio.get_running_loop().create_task(self._carry(reader, writer))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        _ = self._tasks.spawn(self._carry(reader, writer))
 
     def take_over(self, transport: asyncio.Transport, received: bytes) -> None:
         """Start relaying a connection whose first bytes have already been read."""
@@ -54,9 +53,7 @@ class Tunnels:
         self.start(reader, StreamWriter(transport, protocol, reader, loop))
 
     async def close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.close()
 
     async def _carry(self, reader: StreamReader, writer: StreamWriter) -> None:
         with closing(writer):

@@ -8,7 +8,7 @@ certificate is accepted from an address at which another member has already prov
 import asyncio
 import logging
 import socket
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address
 from typing import Final, TypeAlias
@@ -21,6 +21,7 @@ from pyetcd.base.certificates.checks import (
     parse_address,
 )
 from pyetcd.base.certificates.connections import Connections
+from pyetcd.base.tasks import Tasks
 from pyetcd.moved import logger_name
 from raft.transport.dialing import look_up, look_up_names
 
@@ -49,25 +50,18 @@ class PeerAddresses:
         # The last DNS response to each query, which bridges outages of DNS
         self._resolved: dict[Query, list[str]] = {}
         self._lookups: dict[Query, asyncio.Task[None]] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         self._logged: set[str] = set()
 
     def check(self, transport: asyncio.Transport, on_accept: Callable[[], None] | None) -> None:
         """Start checking a new connection, and call `on_accept` if it passes."""
-        task = self._spawn(self._check(transport, on_accept))
+        task = self._tasks.spawn(self._check(transport, on_accept))
         if self.is_enforced:
             task.add_done_callback(lambda _: _abort(transport) if task.cancelled() else None)
 
     def stop(self) -> None:
         """Stop the checks in progress, and close the connections that are waiting for them."""
-        for task in self._tasks:
-            task.cancel()
-
-    def _spawn(self, coroutine: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(coroutine)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
+        self._tasks.cancel()
 
     async def _check(
         self, transport: asyncio.Transport, on_accept: Callable[[], None] | None
@@ -93,7 +87,7 @@ class PeerAddresses:
                 while True:
                     for query in self._queries(certificate, address) - started.keys():
                         if query not in self._lookups:
-                            self._lookups[query] = self._spawn(self._look_up(query))
+                            self._lookups[query] = self._tasks.spawn(self._look_up(query))
                         started[query] = self._lookups[query]
                     if self._matches(certificate, address) or self._is_relay(address):
                         return True

@@ -10,6 +10,7 @@ import json
 import logging
 from typing import Final
 
+from pyetcd.base.tasks import Tasks
 from pyetcd.http import JSON_HEAD, Request
 from pyetcd.moved import logger_name
 from pyetcd.server.branches.ancestry import Ancestry
@@ -30,7 +31,7 @@ class RestoredPeers:
     def __init__(self, server: MemberServer, get: Get) -> None:
         self._server = server
         self._get = get
-        self._task: asyncio.Task[None] | None = None
+        self._tasks = Tasks()
 
     def page(self, request: Request) -> None:
         """Respond to `/ancestry` on the peer port."""
@@ -40,11 +41,10 @@ class RestoredPeers:
     def start(self) -> None:
         """Start polling the peers if this member was restored."""
         if (own := self._server.applier.ancestry) is not None:
-            self._task = asyncio.create_task(self._run(own))
+            _ = self._tasks.spawn(self._run(own))
 
     def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
+        self._tasks.cancel()
 
     async def _run(self, own: Ancestry) -> None:
         server, clock = self._server, asyncio.get_running_loop().time

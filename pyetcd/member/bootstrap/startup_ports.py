@@ -5,15 +5,15 @@ port too, which tells this member that its cluster exists even if `--initial-clu
 date. Clients are told why they have to wait, and liveness probes succeed.
 """
 
-import asyncio
 import json
-from collections.abc import Coroutine, Iterable
+from collections.abc import Iterable
 from random import Random
 from typing import Any, Final, NoReturn, Self, cast
 
 from pyetcd.base.certificates.tls import Certificates
 from pyetcd.base.parsers.urls import address, is_secure
 from pyetcd.base.system import real_time as time
+from pyetcd.base.tasks import Tasks
 from pyetcd.config import Config
 from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Limits, Listener, Request, Route, Router
 from pyetcd.http.ports import Port, serve
@@ -62,7 +62,7 @@ class WaitingPorts:
         self._members_head = JSON_HEAD + (ROOT_PASSWORD_HEADER if config.root_password else b"")
         self._network = network or PeerNetwork(peers)
         self._certificates = clients, peers
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         routes = [
             Route(b"/livez", {b"GET": _answer_alive}, b"GET"),
             Route(b"/metrics", {b"GET": _answer_metrics}, b"GET"),
@@ -109,9 +109,7 @@ class WaitingPorts:
         for certificates in self._certificates:
             certificates.stop()
         await self._peers.stop()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.close()
         for listener in (self._clients, self._pages):
             await listener.close(grace_seconds=0)
 
@@ -130,15 +128,9 @@ class WaitingPorts:
             tuning=Tuning(),
             client_tls=None,
             network=self._network,
-            spawn=self._spawn,
+            spawn=self._tasks.spawn,
             streams=set(),
         )
-
-    def _spawn(self, coroutine: Coroutine[None, None, None]) -> asyncio.Task[None]:
-        task = asyncio.get_running_loop().create_task(coroutine)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
 
     def _refuse(self, data: bytes) -> Hello:
         """Record the dialing member, and raise a Refusal that tells it to retry."""

@@ -11,6 +11,7 @@ from typing import Final
 
 import raft
 from pyetcd.base.parsers.urls import format_urls_map, parse_urls_map
+from pyetcd.base.tasks import Tasks
 from pyetcd.config import Config
 from pyetcd.member.bootstrap import succession
 from pyetcd.member.bootstrap.remote import Network
@@ -56,7 +57,7 @@ class SuccessionWatch:
         self._network = network
         self._has_client_data = has_client_data
         self._fail = fail
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
         # The IDs of the clusters that are being examined.
         self._examined: set[int] = set()
 
@@ -64,8 +65,7 @@ class SuccessionWatch:
         self._spawn(self._compare_members())
 
     def stop(self) -> None:
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     def on_other_cluster(self, hello: Hello) -> None:
         """Check whether a peer that we refused belongs to a rival cluster."""
@@ -78,12 +78,9 @@ class SuccessionWatch:
         self._spawn(self._leave(shut_down))
 
     def _spawn(self, check: Coroutine[None, None, None]) -> None:
-        task = asyncio.create_task(check)
-        self._tasks.add(task)
-        task.add_done_callback(self._end)
+        self._tasks.spawn(check).add_done_callback(self._end)
 
     def _end(self, task: asyncio.Task[None]) -> None:
-        self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._server.fail(error)
             self._fail(error)

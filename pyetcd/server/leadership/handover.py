@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable
 from typing import Final
 
+from pyetcd.base.tasks import Tasks
 from pyetcd.config import Config
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.leadership.leader_priority import LeaderPriority
@@ -33,7 +34,7 @@ class Handover:
         self.priority = LeaderPriority(
             config.leader_priority, self._timeout_seconds, node, transport, self.move_leader
         )
-        self._transfers: set[asyncio.Task[None]] = set()
+        self._transfers = Tasks()
         # The event-loop times before which this member does not hand over for its own lag, and for
         # that of all followers
         self._stay_until = self._bear_load_until = -math.inf
@@ -45,10 +46,7 @@ class Handover:
         async def move() -> None:
             done(transferee == self._own_id or await self._transfer_to(transferee))
 
-        # Keep a reference to the task, because the event loop only holds a weak one.
-        task = self._loop.create_task(move())
-        self._transfers.add(task)
-        task.add_done_callback(self._transfers.discard)
+        _ = self._transfers.spawn(move())
 
     async def before_stop(self) -> None:
         """Transfer leadership to the best successor. Requests are still served in the meantime."""

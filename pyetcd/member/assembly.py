@@ -15,7 +15,6 @@ from pyetcd import ui
 from pyetcd.audit.applied import MEMBER_COMMANDS, member_targets, record_applied
 from pyetcd.audit.log import AuditLog
 from pyetcd.base.passwords import Passwords
-from pyetcd.base.system import real_time
 from pyetcd.base.system import real_time as time
 from pyetcd.config import AUTO, Config
 from pyetcd.member import bootstrap
@@ -116,7 +115,7 @@ def assemble(
     v3 = V3State(
         on_members=lambda: v3_api.clock.check(),
         store=Store(run_later=lambda work: server.scheduler.add(work)),
-        compaction_times=CompactionTimes(real_time.perf_counter, wall_clock),
+        compaction_times=CompactionTimes(time.perf_counter, wall_clock),
     )
     hooks = Hooks(
         before_apply=lambda: v3_api.clock.check(),

@@ -85,11 +85,11 @@ class InitialRoot:
         if self._v3.enabled and v3_hash == LOCKED:
             self._unlock_v3(again)
         elif self._v2.enabled and self._v2.password_hash(ROOT) == LOCKED and v3_hash:
-            self._server.hold_readiness(_SETTING_PASSWORD)
+            self._server.readiness.obstacle = _SETTING_PASSWORD
             # Copy the hash, so that both APIs get the password of the same member.
             self._propose(v2_commands.UpdateUser(ROOT, v3_hash, (), ()), again)
         else:
-            self._server.hold_readiness("")
+            self._server.readiness.obstacle = ""
             self._report(v3_hash)
             done()
 
@@ -102,10 +102,10 @@ class InitialRoot:
                 raise ConfigError(f"start a member with --{ROOT_PASSWORD_FLAG}")
             password = self._password.read()
         except ConfigError as error:
-            self._server.hold_readiness(f"the new cluster has no root password yet; {error}")
+            self._server.readiness.obstacle = f"the new cluster has no root password yet; {error}"
             self._server.call_later(_POLL_SECONDS, again)
             return
-        self._server.hold_readiness(_SETTING_PASSWORD)
+        self._server.readiness.obstacle = _SETTING_PASSWORD
         if password != password.strip():
             log.warning(
                 "%s begins or ends with a space, which is part of the root password",

@@ -114,9 +114,7 @@ class RunningMember:
                 tuning=Tuning.for_election_timeout(config.election_milliseconds / 1000),
                 server_tls=certificates.peers.server,
                 client_tls=certificates.peers.client,
-                answer_question=lambda refusal: server.replacements.answer(
-                    refusal.text, refusal.sender
-                ),
+                answer_question=lambda hello: server.replacements.answer(hello.text, hello.sender),
                 on_other_cluster=self._on_other_cluster,
                 network=environment.peer_network or PeerNetwork(certificates.peers),
             )
@@ -315,7 +313,7 @@ class RunningMember:
         """Return why this member has not finished starting, or "" if it has."""
         server = self.server
         if not server.is_ready:
-            return server.start_problem
+            return server.readiness.reason
         if server.is_learner and server.config.initial_cluster_state == AUTO:
             return f"member {server.member_id:x} is waiting for the leader to make it a voter"
         return ""

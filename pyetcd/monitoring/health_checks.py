@@ -161,7 +161,7 @@ class HealthChecks:
         elif not against_reads:
             server.read_index(respond)
         elif against_reads == [serving.NO_PROGRESS]:
-            server.check_full_disks(read_if_disks_are_full)
+            server.hooks.check_full_disks(read_if_disks_are_full)
         else:
             # Fail immediately, because the probe would give up before `read_index` timed out.
             refuse_read()

@@ -166,7 +166,7 @@ class MemberServer:
         self.latest_cluster_time = self._clock.latest
         self.timed = self._clock.timed
         self._expiry = Expiry(self.applier, self.pending, self.node, self._clock)
-        self._snapshots = MemberSnapshots(
+        self.snapshots = MemberSnapshots(
             self.applier,
             self.node,
             self.budget,
@@ -207,7 +207,7 @@ class MemberServer:
         self.pending.start()
         self.budget.start(self.call_later)
         self._expiry.start()
-        self._snapshots.start()
+        self.snapshots.start()
         self._has_started = True
         self._first_election.check()
         self.readiness.start(lambda: self.hooks.before_ready(self._publish))
@@ -235,7 +235,7 @@ class MemberServer:
         """Fail all pending requests and stop all timers."""
         self._begin_stop()
         self._expiry.stop()
-        self._snapshots.stop()
+        self.snapshots.stop()
         self.pending.stop()
         self._end_requests("etcdserver: server stopped")
 
@@ -288,7 +288,7 @@ class MemberServer:
         """Describe one of the current `reasons` for an operator."""
         return {
             serving.FAILED: self.failure,
-            serving.NOT_READY: self.start_problem,
+            serving.NOT_READY: self.readiness.reason,
             serving.BEHIND: self._lag.problem,
         }.get(reason) or serving.TEXTS[reason]
 
@@ -311,26 +311,8 @@ class MemberServer:
         return self.readiness.is_ready
 
     @property
-    def is_saving_branch_start(self) -> bool:
-        return self._snapshots.is_saving_branch_start
-
-    @property
     def was_removed(self) -> bool:
         return self.removal.has_begun
-
-    @property
-    def start_problem(self) -> str:
-        """Why this member is not ready to serve clients yet."""
-        return self.readiness.reason
-
-    @property
-    def leader_problem(self) -> str:
-        """Why this member cannot act as the leader: another member leads, or no member does."""
-        return self.readiness.leader_problem()
-
-    def hold_readiness(self, reason: str) -> None:
-        """Set the explanation that clients and the log get while `before_ready` is waiting."""
-        self.readiness.obstacle = reason
 
     def wait_ready(self, done: ReadDone) -> None:
         self.readiness.wait(done)
@@ -405,10 +387,6 @@ class MemberServer:
         self.stop()
         self._is_closed = True
         self._calls.clear()
-
-    def check_full_disks(self, done: Callable[[bool], None]) -> None:
-        """Tell `done` whether full disks are the reason that writes cannot commit."""
-        self.hooks.check_full_disks(done)
 
     def _is_understood(self, command: Command, done: Done) -> bool:
         """Return whether all members understand a command. If not, fail it through `done`."""
@@ -487,7 +465,7 @@ class MemberServer:
 
     def on_applied(self) -> None:
         self._clock.on_applied()
-        self._snapshots.on_applied()
+        self.snapshots.on_applied()
         self.budget.update()
         for callback in self.after_apply:
             callback()

@@ -130,6 +130,10 @@ class FakeServer:
     ) -> None:
         self.readers.append(done)
 
+    @property
+    def hooks(self) -> "FakeServer":
+        return self
+
     def check_full_disks(self, done: Callable[[bool], None]) -> None:
         done(serving.DISK_FULL in self.unable)
 

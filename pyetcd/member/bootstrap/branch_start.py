@@ -32,6 +32,7 @@ from pyetcd.server.startup.identity import BootstrapError
 
 log = logging.getLogger(logger_name(__name__))
 
+_RAISING: Final = "it is raising the revision above those of the lost cluster"
 _POLL_SECONDS: Final = 0.02
 _RETRY_SECONDS: Final = 0.2
 # How many election timeouts the leader waits for absent members, which may have evidence or run an
@@ -62,9 +63,7 @@ class BranchStart:
     def finish(self, done: Callable[[], None]) -> None:
         """Call `done` once the revisions are safe to use. The member must have caught up."""
         if self._is_unfinished():
-            self._server.hold_readiness(
-                "it is raising the revision above those of the lost cluster"
-            )
+            self._server.readiness.obstacle = _RAISING
             self._finishing = asyncio.create_task(self._finish(done))
         else:
             self._continue(done)
@@ -102,7 +101,8 @@ class BranchStart:
         self._continue(done)
 
     def _is_unfinished(self) -> bool:
-        return self._server.applier.pending_bump is not None or self._server.is_saving_branch_start
+        server = self._server
+        return server.applier.pending_bump is not None or server.snapshots.is_saving_branch_start
 
     def _releases(self) -> list[str]:
         """Return each peer's introduction, or "" if it has not connected."""
@@ -186,5 +186,5 @@ class BranchStart:
                 "a member runs an older release, so the restored cluster only skips the revisions"
                 " that the restore command saw; to be safe, upgrade all members and restore again"
             )
-        server.hold_readiness("")
+        server.readiness.obstacle = ""
         done()

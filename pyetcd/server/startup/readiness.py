@@ -48,7 +48,7 @@ class Readiness:
         self.is_ready = False
         # Why the member is not ready yet
         self.reason = "the member has not caught up since its start"
-        # What the member is waiting for although it has caught up, or ""
+        # What the member is waiting for although it has caught up, or ""; set by `before_ready`
         self.obstacle = ""
         # Set once the member is ready, for callers that wait without a timeout
         self.opened = asyncio.Event()

@@ -48,6 +48,7 @@ from pyetcd.server.commands import ReplaceMember
 from pyetcd.server.interfaces import Peers
 from pyetcd.server.member_changes import MemberChanges
 from pyetcd.server.requests.waiters import Result
+from pyetcd.server.startup.readiness import Readiness
 
 log = logging.getLogger(logger_name(__name__))
 
@@ -106,14 +107,13 @@ class LocalMember(Protocol):
     applier: Applier
     transport: Peers
     member_changes: MemberChanges
+    readiness: Readiness
     is_learner: bool
 
     @property
     def cluster(self) -> Membership: ...
     @property
     def is_leader(self) -> bool: ...
-    @property
-    def leader_problem(self) -> str: ...
     @property
     def was_removed(self) -> bool: ...
     def call_later(self, seconds: float, callback: Callable[[], object]) -> None: ...
@@ -139,7 +139,7 @@ class Replacements:
             return ""
         server = self._server
         if not server.is_leader:
-            return f"{LATER}{server.leader_problem}"
+            return f"{LATER}{server.readiness.leader_problem()}"
         old = server.cluster.members.get(request.replaced_id)
         if old is None:
             return f"{LATER}{IdNotFound.message}"

@@ -78,7 +78,7 @@ class MaintenanceService(WaitingService):
             # etcd sends this request through Raft, and `endpoint health` relies on that to test
             # writes, so fail if writes cannot commit.
             if self.server.reasons(COMMITS):
-                if await until(self.server.check_full_disks):
+                if await until(self.server.hooks.check_full_disks):
                     raise V3Error(RESOURCE_EXHAUSTED, self.server.pending.full_disk_error().cause)
                 raise V3Error(*TIMED_OUT)
             alarms = [

@@ -179,7 +179,7 @@ async def test_locked_cluster_waits_until_a_member_has_the_password(tmp_path: Pa
         for machine in (holder, others[0]):
             assert machine.server is not None
             assert not machine.server.is_ready
-            assert "start a member with --initial-root-password" in machine.server.start_problem
+            assert "start a member with --initial-root-password" in machine.server.readiness.reason
         configure(site, ["", "", "b"], NEW)
         assert await serve(site) == "b"
 

@@ -105,7 +105,7 @@ def test_member_without_quorum_lists_its_unreachable_peers(caplog: pytest.LogCap
     assert answers[0].status == 500
     assert text.encode() in answers[0].body
     assert caplog.text.count("does not serve clients yet") == 1
-    assert alone.server.start_problem == text.removeprefix("etcdserver: ")
+    assert alone.server.readiness.reason == text.removeprefix("etcdserver: ")
     cluster.restart()
     cluster.run(2)
     assert stale_read(cluster, alone).ended == "OK"
@@ -123,7 +123,7 @@ def test_member_whose_disk_is_full_says_so_after_a_restart() -> None:
     write(cluster, 50)
     cluster.restart()
     cluster.run(3 * PATIENCE_SECONDS)
-    assert "its disk has no space" in cluster.member(number).server.start_problem
+    assert "its disk has no space" in cluster.member(number).server.readiness.reason
     cluster.servers[number].disk.is_full = False
     cluster.run(2 * PATIENCE_SECONDS)
     assert stale_read(cluster, cluster.member(number)).ended == "OK"
@@ -158,7 +158,7 @@ def test_member_without_quorum_does_not_blame_a_reachable_peer():
         cluster.kill(other)
     cluster.run(PATIENCE_SECONDS + 0.1)
     named = [
-        f"{other.process.server_id:x} (" in member.server.start_problem
+        f"{other.process.server_id:x} (" in member.server.readiness.reason
         for other in (reachable, *stopped)
     ]
     assert named == [False, True, True]
@@ -188,8 +188,8 @@ def test_member_at_a_new_address_is_told_how_to_update_its_peer_url(
     monkeypatch.setattr(member.server.transport, "is_connected", lambda _: False)
     cluster.run(PATIENCE_SECONDS + 0.1)
     own = member.process.server_id
-    assert f"cannot reach it at http://10.0.0.{own}:2380" in member.server.start_problem
-    assert f"pyetcdctl member update {own:x} --peer-urls=URL" in member.server.start_problem
+    assert f"cannot reach it at http://10.0.0.{own}:2380" in member.server.readiness.reason
+    assert f"pyetcdctl member update {own:x} --peer-urls=URL" in member.server.readiness.reason
 
 
 @pytest.mark.slow
@@ -230,7 +230,7 @@ def test_rejection_by_a_replaced_member_does_not_delay_readiness():
         77, PeerRejected("77 refuses this member: member ID mismatch")
     )
     cluster.run(PATIENCE_SECONDS + 0.1)
-    assert "it is waiting for a quorum" in member.server.start_problem
+    assert "it is waiting for a quorum" in member.server.readiness.reason
 
 
 @pytest.mark.slow
@@ -242,10 +242,10 @@ def test_refusal_is_forgotten_once_the_member_accepts_a_connection():
     for _ in range(2):
         member.server.transport.events.on_rejected(peer, PeerRejected("member ID mismatch"))
         cluster.run(PATIENCE_SECONDS + 0.1)
-        assert "member ID mismatch" in member.server.start_problem
+        assert "member ID mismatch" in member.server.readiness.reason
         member.server.readiness.on_reachable(peer)
         cluster.run(PATIENCE_SECONDS + 0.1)
-        assert "it is waiting for a quorum" in member.server.start_problem
+        assert "it is waiting for a quorum" in member.server.readiness.reason
 
 
 @pytest.mark.slow

@@ -48,6 +48,7 @@ MODULES: Final = {
     "steps": "base.scheduler",
     "tls": "base.certificates.tls base.certificates.contexts base.certificates.clients"
     " base.certificates.files",
+    "v2.stats": "v2.api.statistics v2.api.metrics",
     "v3.errors": "protocol.v3_errors",
     "v3.services.candidate": "v3.services.contention",
     "v3.services.candidates": "v3.services.lock_listing",

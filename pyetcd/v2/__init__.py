@@ -5,7 +5,9 @@
     state.py      executes commands; `pyetcd.server` calls it on every member
     store/        the key store
     users.py      users, roles and permissions
-    stats.py      the JSON responses for `/v2/stats`
+    trimming.py   keeps the event history within its budget
+    shared_root.py
+                  the root user of a cluster that has one root password for both APIs
 
-Everything except `api` is deterministic and does no I/O. Begin with `state.py`.
+Everything except `api` and `trimming.py` is deterministic and does no I/O. Begin with `state.py`.
 """

@@ -116,6 +116,9 @@ class FakeServer:
     def wall_clock(self) -> int:
         return self.wall_time
 
+    def loop_time(self) -> float:
+        return 105.0
+
     def timed(self, done, last_sweep=0):
         return lambda result: done(result, 0)
 

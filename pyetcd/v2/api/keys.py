@@ -25,6 +25,7 @@ from pyetcd.server.requests.proposals import ReadDone
 from pyetcd.server.requests.waiters import Done, PermissionsChanged, Result
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import answer_in_pieces
+from pyetcd.v2.api.metrics import KeyRequests
 from pyetcd.v2.api.parameters import (
     NONE,
     Parameters,
@@ -43,7 +44,6 @@ from pyetcd.v2.commands import (
     Ttl,
     Update,
 )
-from pyetcd.v2.stats import KeyRequests
 from pyetcd.v2.store import Event, Store
 
 PREFIX: Final = "/v2/keys"

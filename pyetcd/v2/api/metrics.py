@@ -1,10 +1,11 @@
 """Metrics for the v2 store and for requests to `/v2/keys`."""
 
+from collections import Counter
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from typing import Final
 
 from pyetcd.monitoring.metric import Metric, counter, counters, gauge
-from pyetcd.v2.stats import KeyRequests
 from pyetcd.v2.store import Store
 
 # The prefixes of the store's metrics in etcd 2.3 and etcd 3, respectively
@@ -19,6 +20,21 @@ _WRITES: Final = {
     "compareAndSwap": "compareAndSwap",
     "compareAndDelete": "compareAndDelete",
 }
+
+
+@dataclass(slots=True)
+class KeyRequests:
+    """Counts requests to `/v2/keys`. The counts are exported at `/metrics`."""
+
+    # Only valid, authorized requests are counted. `gets` includes HEAD requests but not watches.
+    gets: int = 0
+    quorum_gets: int = 0
+    watches: int = 0
+    # Writes by HTTP method
+    writes: Counter[bytes] = field(default_factory=Counter)
+    # Error responses by HTTP method and status. The router accepts only known methods, so clients
+    # cannot add an unbounded number of entries.
+    refused: Counter[tuple[str, int]] = field(default_factory=Counter)
 
 
 def v2_metrics(store: Store, requests: KeyRequests) -> Iterator[Metric]:

@@ -1,6 +1,5 @@
 """The v2 API's routing table, which follows etcd 2.3.8."""
 
-import asyncio
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias
@@ -92,7 +91,7 @@ class V2Api:
             *_after_start(server, *administration),
             *_after_start(server, *log_level, unless=knows_users),
         ]
-        statistics = Statistics(server, state.store, asyncio.get_running_loop().time)
+        statistics = Statistics(server, state.store)
         self.routes = [
             # The router tries prefixes in order, so put the frequently used key routes first.
             *_after_start(server, *audited(*_keys_routes(self._keys))),

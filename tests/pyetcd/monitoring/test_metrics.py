@@ -12,8 +12,7 @@ from pyetcd.monitoring.metrics import server_metrics
 from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.traffic import Traffic
-from pyetcd.v2.api.metrics import v2_metrics
-from pyetcd.v2.stats import KeyRequests
+from pyetcd.v2.api.metrics import KeyRequests, v2_metrics
 from pyetcd.v2.store import Store
 from raft import DiskDurations, Durations
 from raft.transport import PeerStats

@@ -13,6 +13,7 @@ from pyetcd.http.form import FORM_BYTES
 from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.commands import Command
 from pyetcd.server.requests.waiters import PermissionsChanged
+from pyetcd.v2.api.metrics import KeyRequests
 from pyetcd.v2.commands import (
     CompareAndDelete,
     CompareAndSwap,
@@ -26,7 +27,6 @@ from pyetcd.v2.commands import (
     Ttl,
     Update,
 )
-from pyetcd.v2.stats import KeyRequests
 from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.v2.api.direct import FORM, NOW, Client
 

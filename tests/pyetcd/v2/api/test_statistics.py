@@ -11,7 +11,7 @@ from tests.support.http import Response, Wire, request
 
 def ask(page: str, server: FakeServer | None = None) -> Response:
     server = server or FakeServer()
-    handler = getattr(Statistics(server, server.store, lambda: 105.0), page)
+    handler = getattr(Statistics(server, server.store), page)
     return Wire(Router([Route(b"/", {None: handler})])).send(request("GET", "/")).response()
 
 

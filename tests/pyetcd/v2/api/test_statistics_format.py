@@ -6,7 +6,7 @@ import pytest
 
 from pyetcd.base.parsers.go_duration import to_text
 from pyetcd.server.traffic import Traffic
-from pyetcd.v2.stats import leader_document, self_document
+from pyetcd.v2.api.statistics import leader_document, self_document
 from raft.transport import PeerStats
 from tests.pyetcd.fake_server import FakeServer
 
@@ -18,7 +18,8 @@ def document_of(*, name="n", leader=0xA, traffic=None, loop_now=62.5):
     """Return the document of a member that started 90 s ago, and has had a leader since 1.0."""
     server = FakeServer(name=name, leader=leader, leader_since=1.0, traffic=traffic or Traffic())
     server.started_at, server.wall_time = NOW - 90 * SECOND, NOW
-    return self_document(server, loop_now)
+    server.loop_time = lambda: loop_now
+    return self_document(server)
 
 
 def test_idle_leader_shows_no_rates():

@@ -42,10 +42,10 @@ class V3Api:
         state: V3State,
         config: Config,
         passwords: Passwords,
-        v2_access: Callable[[], str] = str,
-        wrap_methods: Callable[[Methods], Methods] = lambda methods: methods,
-        v2_root: V2Root | None = None,
-        audit: AuditLog | None = None,
+        v2_access: Callable[[], str],
+        wrap_methods: Callable[[Methods], Methods],
+        v2_root: V2Root,
+        audit: AuditLog,
     ) -> None:
         """Set up the API. Raises OSError if the `--auth-token` key cannot be read.
 
@@ -57,20 +57,8 @@ class V3Api:
         self._server = server
         context = Context(server, state, config, create_tokens(server, state, config))
         self._guard = context.guard
-        served = methods(
-            server,
-            state,
-            config,
-            passwords,
-            v2_access,
-            load,
-            context=context,
-            v2_root=v2_root,
-            audit=audit,
-        )
-        if audit is not None:
-            record_applied(server, audit, "v3", APPLIED, targets_of)
-        served = wrap_methods(served)
+        served = wrap_methods(methods(context, passwords, v2_access, v2_root, load, audit))
+        record_applied(server, audit, "v3", APPLIED, targets_of)
         # As in etcd, add headroom so that a slightly oversized write fails with "request is too
         # large" rather than with a gRPC message size error.
         max_message_bytes = config.max_request_bytes + (512 << 10)
@@ -94,7 +82,7 @@ class V3Api:
         self.ui_routes = gateway.ui_routes
         self._store = state.store
         self._range_counts = grpc.counts["KV.Range"]
-        self.metrics = partial(v3_metrics, server, state, config, grpc.counts)
+        self.metrics = partial(v3_metrics, server, state, grpc.counts)
         self.compaction = AutoCompaction(server, state, config)
         self.clock = LeaderClock(server, state)
 

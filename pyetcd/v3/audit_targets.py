@@ -16,6 +16,7 @@ from pyetcd.protocol.messages.auth import Type
 from pyetcd.protocol.messages.candidates import CandidatesRequest
 from pyetcd.protocol.messages.history import RevertRequest
 from pyetcd.v3.machine import commands
+from pyetcd.v3.store.keys import end_of_prefix
 
 # The commands that each member records when it applies them
 APPLIED: Final = {
@@ -121,9 +122,7 @@ def _plain(subject: object) -> Target:
 
 
 def _below(prefix: bytes) -> Target:
-    stem = prefix.rstrip(b"\xff")
-    end = stem[:-1] + bytes([stem[-1] + 1]) if stem else b"\0"
-    return {"key": prefix or b"\0", "range_end": end}
+    return {"key": prefix or b"\0", "range_end": end_of_prefix(prefix)}
 
 
 def _alarm(member_id: int, kind: int, action: int) -> Target:

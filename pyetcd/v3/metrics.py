@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from pyetcd.config import Config
 from pyetcd.monitoring.metric import (
     Histogram,
     Metric,
@@ -91,10 +90,10 @@ _OPERATIONS: Final[dict[type[Command], str]] = {
 
 
 def v3_metrics(
-    server: MemberServer, state: V3State, config: Config, counts: Mapping[str, CallCounts]
+    server: MemberServer, state: V3State, counts: Mapping[str, CallCounts]
 ) -> Iterator[Metric | Histogram]:
     """Yield the metrics of a member and its v3 API. `counts` is keyed by method name."""
-    yield from _server_metrics(server, config)
+    yield from _server_metrics(server)
     yield from _store_metrics(state.store, server.budget.size)
     yield from _compaction_metrics(state.compaction_times)
     yield gauge(
@@ -109,7 +108,7 @@ def v3_metrics(
     yield from _grpc_metrics(counts)
 
 
-def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | Histogram]:
+def _server_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
     version = major_minor(cluster_version(server.cluster, server.transport))
     for name, label, value, meaning in (
         ("etcd_server_id", "server_id", f"{server.member_id:x}", "this member's ID"),

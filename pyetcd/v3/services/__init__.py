@@ -67,20 +67,16 @@ __all__ = ["create_tokens", "methods"]
 
 
 def methods(
-    server: MemberServer,
-    state: V3State,
-    config: Config,
+    context: Context,
     passwords: Passwords,
-    v2_access: Callable[[], str] = str,
-    load: Load | None = None,
-    *,
-    context: Context | None = None,
-    v2_root: V2Root | None = None,
-    audit: AuditLog | None = None,
+    v2_access: Callable[[], str],
+    v2_root: V2Root | None,
+    load: Load,
+    audit: AuditLog,
 ) -> Methods:
     """Return all methods of the v3 API. See `V3Api` for `v2_access`."""
-    context = context or Context(server, state, config, create_tokens(server, state, config))
-    auditor = V3Audit(audit or AuditLog(), context.guard)
+    server = context.server
+    auditor = V3Audit(audit, context.guard)
     kv = KVService(context)
     keep_alive = KeepAliveService(context)
     lease = LeaseService(context, keep_alive)
@@ -93,7 +89,7 @@ def methods(
         "lease": lease,
         "lock": LockService(kv, lease),
         "election": ElectionService(kv, lease),
-        "auth": AuthService(context, context.tokens, passwords, v2_access, v2_root),
+        "auth": AuthService(context, passwords, v2_access, v2_root),
         "cluster": ClusterService(context),
         "maintenance": MaintenanceService(context),
         "snapshot": SnapshotService(context),
@@ -102,7 +98,7 @@ def methods(
         "key_file": KeyFileService(context),
         "history": HistoryService(context),
         "slow_requests": SlowRequestsService(context),
-        "top": TopService(context, load or Load(), watch, keep_alive),
+        "top": TopService(context, load, watch, keep_alive),
         "candidates": CandidatesService(context, keep_alive),
     }
     served: Methods = {}

@@ -42,7 +42,6 @@ from pyetcd.v3.machine.users import MAX_NAME_BYTES, ROOT
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.services.coroutines import until, until_or_cancel
 from pyetcd.v3.services.service import Context
-from pyetcd.v3.services.tokens import Tokens
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call
 
@@ -88,14 +87,13 @@ class AuthService(WaitingService):
     def __init__(
         self,
         context: Context,
-        tokens: Tokens,
         passwords: Passwords,
         v2_access: Callable[[], str],
         v2_root: V2Root | None,
     ) -> None:
         super().__init__(context)
         self._auth = self.state.auth
-        self._tokens = tokens
+        self._tokens = context.tokens
         self._passwords = passwords
         self._v2_access = v2_access
         self._v2_root = v2_root

@@ -13,8 +13,10 @@ from pyetcd.protocol.messages.parts import messages_in, release_pins
 from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.protocol.v3_errors import UNAVAILABLE, V3Error
 from pyetcd.server.memory.budget import UNLIMITED
+from pyetcd.v3.load import Load
 from pyetcd.v3.methods import METHODS
-from pyetcd.v3.services import methods
+from pyetcd.v3.services import create_tokens, methods
+from pyetcd.v3.services.service import Context
 from pyetcd.v3.transport.call import Receiver
 from scripts.sim.member import SimulatedMember, SlowPasswords
 from tests.pyetcd.http.recorded import Client as Connection
@@ -156,7 +158,8 @@ class Client:
             set_quota(member, config.quota_bytes)
         passwords = SlowPasswords(member.process)
         state = member.v3_state
-        self.methods = methods(member.server, state, config, passwords, audit=audit)
+        context = Context(member.server, state, config, create_tokens(member.server, state, config))
+        self.methods = methods(context, passwords, str, None, Load(), audit or AuditLog())
 
     def begin(
         self, name: str, request: Message, common_name: str = "", **metadata: str

@@ -1,9 +1,8 @@
 """Decides how a member starts, based on its flags, its log and the members already running."""
 
-from collections.abc import Callable
 from dataclasses import replace
 from enum import Enum
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from pyetcd.base.parsers.urls import Urls, UrlsMap, duplicate_url, format_urls_map, two_schemes
 from pyetcd.config import AUTO, Config
@@ -16,19 +15,6 @@ from pyetcd.member.bootstrap.srv import srv_cluster
 from pyetcd.server.cluster.membership import Member, Membership, MembershipError
 from pyetcd.server.startup.data_dir import find_other_log
 from pyetcd.server.startup.identity import BadIdentity, BootstrapError, Identity, ignored_flags
-
-if TYPE_CHECKING:
-    from pyetcd.member.bootstrap.discovery import Discovery
-
-# Creates a client for a discovery URL. The second argument is an HTTP proxy's URL, or "".
-DiscoveryMaker: TypeAlias = Callable[[str, str], "Discovery"]
-
-
-def _real_discovery(url: str, http_proxy: str) -> "Discovery":
-    # Imported lazily: its HTTP client is slow to load, and most starts don't need it.
-    from pyetcd.member.bootstrap.discovery import real_discovery
-
-    return real_discovery(url, http_proxy)
 
 
 class Start(Enum):
@@ -60,7 +46,6 @@ async def plan(
     config: Config,
     stored_identity: bytes | None,
     network: Network,
-    discovery: DiscoveryMaker = _real_discovery,
     *,
     hooks: Hooks | None = None,
     unusable: Exception | None = None,
@@ -75,7 +60,7 @@ async def plan(
         identity = _decode(config, stored_identity)
         return Plan(Start.RESTART, identity, tuple(ignored_flags(identity, config)))
     warning = find_other_log(config)
-    config = replace(config, initial_cluster=await _find_members(config, network, discovery))
+    config = replace(config, initial_cluster=await _find_members(config, network))
     cluster, member = _initial_cluster(config)
     hooks = hooks or Hooks()
     if config.initial_cluster_state == AUTO:
@@ -89,25 +74,27 @@ async def plan(
     return Plan(start, identity, (warning,) if warning and unusable is None else ())
 
 
-async def find_peer_urls(
-    config: Config,
-    network: Network,
-    discovery: DiscoveryMaker = _real_discovery,
-) -> Urls:
+async def find_peer_urls(config: Config, network: Network) -> Urls:
     """Find the peer URLs that a proxy starts with. Raises BootstrapError if discovery fails."""
     urls_map = config.initial_cluster
     if config.discovery_url:
-        urls_map = await discovery(config.discovery_url, config.discovery_proxy).members()
+        # Imported lazily: its HTTP client is slow to load, and most starts don't need it.
+        from pyetcd.member.bootstrap.discovery import real_discovery
+
+        urls_map = await real_discovery(config.discovery_url, config.discovery_proxy).members()
     elif config.discovery_srv:
         urls_map = await srv_cluster(config, network, must_be_member=False)
     return tuple(sorted(url for urls in urls_map.values() for url in urls))
 
 
-async def _find_members(config: Config, network: Network, discovery: DiscoveryMaker) -> UrlsMap:
+async def _find_members(config: Config, network: Network) -> UrlsMap:
     """Return the initial members, from discovery if it is configured and from the flags if not."""
     advertised = config.initial_advertise_peer_urls
     if config.discovery_url:
-        token = discovery(config.discovery_url, config.discovery_proxy)
+        # Imported lazily, like `discovery_v3` below.
+        from pyetcd.member.bootstrap.discovery import real_discovery
+
+        token = real_discovery(config.discovery_url, config.discovery_proxy)
         return await token.join(config.name, advertised, config.initial_cluster_token)
     if config.discovery_v3 is not None:
         # Imported lazily: its HTTP client is slow to load, and most starts don't need it.

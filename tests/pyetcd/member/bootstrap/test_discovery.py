@@ -27,6 +27,7 @@ from tests.pyetcd.member.bootstrap.network import FakeNetwork
 pytestmark = pytest.mark.asyncio
 
 URL = "http://user:secret@d:1/prefix/token"
+REAL_DISCOVERY = "pyetcd.member.bootstrap.discovery.real_discovery"
 TOKEN = "http://d:1/prefix/token"
 A = ("http://a:1",)
 OWN = f"{member_id(A, TOKEN):x}"
@@ -270,10 +271,11 @@ async def test_stale_event_delays_the_next_read() -> None:
     assert set(store.slept) == {0.5}
 
 
-async def test_discovery_url_is_the_token_of_the_new_cluster() -> None:
+async def test_discovery_url_is_the_token_of_the_new_cluster(monkeypatch) -> None:
     store = FakeStore("2", events=[("b", "b=http://b:1")])
+    monkeypatch.setattr(REAL_DISCOVERY, lambda url, _: store.discovery(url))
     config = parse(["-name", "a", "-discovery", URL, "-initial-advertise-peer-urls", *A], {})
-    got = await plan(config, None, FakeNetwork().network(), lambda url, _: store.discovery(url))
+    got = await plan(config, None, FakeNetwork().network())
     assert got.start is Start.NEW
     assert f"{got.identity.member_id:x}" == OWN
     assert [member.name for member in got.identity.members if member.id != got.identity.member_id]
@@ -286,18 +288,20 @@ async def test_discovery_url_is_the_token_of_the_new_cluster() -> None:
     )
 
 
-async def test_registered_members_with_the_same_url_are_refused() -> None:
+async def test_registered_members_with_the_same_url_are_refused(monkeypatch) -> None:
     store = FakeStore("2", {"b": (1, "b=http://a:1")})
+    monkeypatch.setattr(REAL_DISCOVERY, lambda url, _: store.discovery(url))
     config = parse(["-name", "a", "-discovery", URL, "-initial-advertise-peer-urls", *A], {})
     with pytest.raises(BootstrapError, match="has duplicate url http://a:1"):
-        await plan(config, None, FakeNetwork().network(), lambda url, _: store.discovery(url))
+        await plan(config, None, FakeNetwork().network())
 
 
-async def test_proxy_finds_peer_urls_through_a_token_or_a_flag() -> None:
+async def test_proxy_finds_peer_urls_through_a_token_or_a_flag(monkeypatch) -> None:
     store = FakeStore("1", {"b": (1, "b=http://b:2,b=http://b:1")})
+    monkeypatch.setattr(REAL_DISCOVERY, lambda url, _: store.discovery(url))
     network = FakeNetwork().network()
     config = parse(["-proxy", "on", "-discovery", URL], {})
-    found = await find_peer_urls(config, network, lambda url, _: store.discovery(url))
+    found = await find_peer_urls(config, network)
     assert found == ("http://b:1", "http://b:2")
     config = parse(["-proxy", "on", "-initial-cluster", "x=http://c:1,y=http://b:1"], {})
     assert await find_peer_urls(config, network) == ("http://b:1", "http://c:1")

@@ -9,37 +9,14 @@ The member logs to the "pyetcd" and "raft" loggers.
 
 import asyncio
 import logging
-from dataclasses import replace
-from pathlib import Path
 from typing import Self
 
 import pyetcd.base.system.installation  # noqa: F401 (checks it)
-from pyetcd.base.system.log_outputs import JOURNAL, STREAMS
-from pyetcd.config import Config, ConfigError, parse
+from pyetcd.config import ConfigError, parse
 from pyetcd.config.flags import LOG_FLAGS
 from pyetcd.member import RunningMember
 
 log = logging.getLogger(__name__)
-
-
-def _with_absolute_paths(config: Config) -> Config:
-    """Make all paths absolute, because the host program may change its working directory."""
-    data_dir = config.data_dir if config.is_in_memory else config.data_dir.absolute()
-    backups, wal_dir = config.backups, config.dedicated_wal_dir
-    if backups is not None and isinstance(backups.directory, Path):
-        backups = backups._replace(directory=backups.directory.absolute())
-    audit = config.audit
-    if audit is not None and audit.output not in (*STREAMS, JOURNAL):
-        audit = audit._replace(output=str(Path(audit.output).absolute()))
-    return replace(
-        config,
-        data_dir=data_dir,
-        dedicated_wal_dir=wal_dir and wal_dir.absolute(),
-        backups=backups,
-        audit=audit,
-        client_tls=config.client_tls.with_absolute_paths(),
-        peer_tls=config.peer_tls.with_absolute_paths(),
-    )
 
 
 class MemberRemoved(Exception):
@@ -62,7 +39,7 @@ class Server:
     async def __aenter__(self) -> Self:
         """Start the member. Raises the same errors as `RunningMember.start`."""
         self._loop = asyncio.get_running_loop()
-        self._config = _with_absolute_paths(self._config)
+        self._config = self._config.with_absolute_paths()
         self._closed: asyncio.Future[None] = self._loop.create_future()
         self._member = await RunningMember.start(
             self._config,

@@ -9,7 +9,7 @@ import logging
 import os
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -30,7 +30,7 @@ from pyetcd.base.parsers.urls import (
     two_schemes,
     without_slashes,
 )
-from pyetcd.base.system.log_outputs import Rotation
+from pyetcd.base.system.log_outputs import JOURNAL, STREAMS, Rotation
 from pyetcd.config.audit import AuditConfig, read_audit
 from pyetcd.config.backups import BackupConfig, check_s3_support, read_backups
 from pyetcd.config.command_line import (
@@ -252,6 +252,25 @@ class Config:
             "quota-backend-bytes": self.quota_bytes,
             "max-request-bytes": self.max_request_bytes,
         }
+
+    def with_absolute_paths(self) -> "Config":
+        """Make all paths absolute, because a host program may change its working directory."""
+        data_dir = self.data_dir if self.is_in_memory else self.data_dir.absolute()
+        backups, wal_dir = self.backups, self.dedicated_wal_dir
+        if backups is not None and isinstance(backups.directory, Path):
+            backups = backups._replace(directory=backups.directory.absolute())
+        audit = self.audit
+        if audit is not None and audit.output not in (*STREAMS, JOURNAL):
+            audit = audit._replace(output=str(Path(audit.output).absolute()))
+        return replace(
+            self,
+            data_dir=data_dir,
+            dedicated_wal_dir=wal_dir and wal_dir.absolute(),
+            backups=backups,
+            audit=audit,
+            client_tls=self.client_tls.with_absolute_paths(),
+            peer_tls=self.peer_tls.with_absolute_paths(),
+        )
 
     def start_lines(self, *, initial: bool) -> list[str]:
         """Return the settings for the debug log. `initial` means that the member has no WAL yet."""

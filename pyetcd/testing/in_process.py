@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from pyetcd.base.step_size import StepSize
 from pyetcd.config import IN_MEMORY, Config, parse
-from pyetcd.embed import _with_absolute_paths
 from pyetcd.member import Environment, RunningMember
 from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.server.apply import ApiState
@@ -120,7 +119,7 @@ class InProcess:
         thread.end(end(self._member))
 
     async def _start(self) -> None:
-        self._config = config = self._config or _with_absolute_paths(parse(self._flags, {}))
+        self._config = config = self._config or parse(self._flags, {}).with_absolute_paths()
         is_alone = "listen-peer-urls" not in config.explicit
         if is_alone:
             config = replace(config, listen_peer_urls=())

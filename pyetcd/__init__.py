@@ -2,8 +2,9 @@
 
 Start with `cli.py`, which implements the `pyetcd` command, and `member`, which assembles a member.
 Below them, `v2` and `v3` contain the APIs and their stores, `server` proposes and applies commands,
-and `config` defines the flags. `client` is the Python client and `ctl` is the `pyetcdctl` command;
-neither depends on the server. `testing` provides servers for tests.
+and `config` defines the flags. `client` is the Python client, which does not depend on the server.
+`ctl` is the `pyetcdctl` command, and `testing` provides servers for tests. ARCHITECTURE.md has the
+whole layout.
 """
 
 import sys

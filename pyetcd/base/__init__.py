@@ -1,4 +1,4 @@
-"""What knows nothing of etcd, and imports nothing else of pyetcd.
+"""General-purpose code, which knows nothing of members, stores or requests.
 
 system/        process setup, logging, files and resource limits
 parsers/       parsers for user input, such as URLs and durations

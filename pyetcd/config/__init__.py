@@ -2,8 +2,9 @@
 
 Start with `flags.py`, the table of all flags. `command_line.py` parses individual flags, and
 `config_file.py` parses configuration files. `config.py` validates combinations of flags, with
-`security.py`, `root_password.py`, `discovery.py` and `logging.py`. `help.py` and
+one module for each larger topic, such as `security.py` or `backups.py`. `help.py` and
 docs/reference/configuration.md describe the same table.
+`proxies.py` has the flags of etcd 3's proxies.
 
 Nothing here writes files, opens sockets or logs, so every configuration error is detected before
 startup has any side effects.

@@ -1,10 +1,10 @@
 """HTTP endpoints for operators and monitoring systems, independent of the client API version.
 
-`pages.py` serves `/version`, `/members`, `/debug/vars`, the log level and the peer port's pages.
+`pages.py` serves `/version`, `/members`, `/debug/vars` and `/raft/probing`.
 `health_checks.py` serves `/health`, `/livez` and `/readyz`. `metric.py` defines the metric types,
-`metrics.py` collects a member's core metrics, and each API adds its own. Members and proxies render
-metrics with `prometheus.py` and `exposition.py`. `alerts.yaml` and `dashboard.py` provide alerts
-and a Grafana dashboard. `activity.py` defines the API counters for the web UI.
+`metrics.py` and `certificates.py` collect a member's core metrics, and each API adds its own.
+Members and proxies render metrics with `prometheus.py` and `exposition.py`. `alerts.yaml` and
+`dashboard.py` provide alerts and a Grafana dashboard. `activity.py` has the web UI's API counters.
 
 `cluster_health.py` serves `/health/cluster` by collecting each member's report (`report.py`), which
 `links.py`, `quorum.py` and `verdict.py` evaluate. `tolerance.py` computes the failure tolerance,

@@ -18,10 +18,10 @@ code here is shared by all versions. The folders contain the parts from which `s
     branches/    where a restored or forced cluster continues
 
 The other modules propose changes of members (`member_changes`), define the commands (`commands`,
-`declarations`, `used_feature`), expire keys (`expiry`, `expiration_queue`), write snapshots
-(`snapshots`, `snapshot_head`, `chunks`, `tables`), compare states (`consistency_check`), count peer
-traffic (`traffic`) and tell whether the member can serve (`serving`, `lag_check`). `peer_events`,
-`memory_guard` and `permission_changes` work on top of a running server.
+`declarations`, `used_feature`), expire keys (`cluster_clock`, `expiry`, `expiration_queue`), write
+snapshots (`snapshots`, `snapshot_head`, `chunks`, `tables`), compare states (`consistency_check`),
+count peer traffic (`traffic`) and tell whether the member can serve (`serving`, `lag_check`).
+`peer_events`, `memory_guard` and `permission_changes` work on top of a running server.
 
 Start reading at `server.py`.
 """

@@ -45,7 +45,7 @@ class Files:
     can_edit: bool = True
     # Whether the server is `scripts/local_cluster.py`, whose UI can stop and start members
     has_buttons: bool = False
-    # What the page needs to know if the server is `pyetcdctl ui`; see `local/server.py`
+    # What the page needs to know if the server is `pyetcdctl ui`; see `pyetcd/ctl/local_ui`
     local_server: Mapping[str, object] | None = None
 
     def add_slash(self, request: Request) -> None:

@@ -2,6 +2,7 @@
 
     methods.py       the table of all methods; `row.py` explains its columns
     api.py           connects the parts below
+    audit_targets.py what each request and command acts on, for the audit log
     metrics.py       the metrics of etcd 3
     compaction.py    automatic compaction of old revisions
     leader_clock.py  replicates the leader's wall clock, which gives revisions their timestamps

@@ -1,1 +1,1 @@
-"""Parsers for user input: URLs, sizes, durations and points in time."""
+"""Parsers for user input: URLs, sizes, durations, points in time and backup locations."""

@@ -6,10 +6,12 @@ with invalid flags has no side effects.
 - `new_cluster.py` and `joining.py` check the flags of a first start against the running members.
 - `auto.py` starts a member that may have lost its data. `founding.py` decides whether it may
   bootstrap a new cluster, and `set_aside.py` moves unusable files out of the way.
+- `startup_ports.py` serves the ports in the meantime, and `remote.py` queries the other members.
 - `succession.py` detects that another member or cluster has superseded a running member.
-- `discovery.py` and `srv.py` discover members that are not listed in the flags.
+- `discovery.py`, `discovery_v3.py` and `srv.py` discover members that are not listed in the flags.
 - `force_new_cluster.py` removes all other members from a log and starts a new branch.
-- `branch_start.py` raises the revisions of a restored cluster at its first start.
+- `branch_start.py` raises the revisions of a restored cluster at its first start, and
+  `restored_peers.py` explains why members that were restored differently cannot form one.
 
 This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.server.cluster`).
 """

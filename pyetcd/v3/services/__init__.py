@@ -16,7 +16,7 @@
     guard.py            checks permissions; `tokens.py` and `signatures.py` identify the user
     audit.py            tells the audit log about calls
     quota.py            raises and clears the NOSPACE alarm
-    pagination.py       splits large responses
+    pagination.py       splits large responses; `slow_readers.py` pins what they refer to
     contention.py       waits for a lock or an election
     candidate_queue.py  orders the waiters
     checks.py           the checks that run before each method

@@ -6,6 +6,7 @@
     sorted_keys.py          the sorted key index
     history.py              all changes, in revision order
     ranges.py               range request options
+    large_range.py          reads a large range in steps
     branch.py, compare.py   transaction comparisons
     leases.py               leases, ordered by expiration
     watch.py, watchers.py   watchers, and the changes that they receive

@@ -35,9 +35,6 @@ from pyetcd.v3.transport.call import Call, charge
 # The bytes charged to the client's budget per stream and per watch, excluding the watch's keys
 STREAM_BYTES: Final = 1500
 WATCH_BYTES: Final = 1400
-# The default and minimum intervals between progress notifications, as in etcd
-DEFAULT_PROGRESS_SECONDS: Final = 600.0
-MIN_PROGRESS_SECONDS: Final = 0.1
 # The number of watches checked for progress notifications per step
 IDLE_PER_STEP: Final[StepSize] = 200
 # The number of watches stopped per step when a stream closes
@@ -304,12 +301,8 @@ class WatchStream:
 
     def _start_timer(self) -> None:
         if self._progress_timer is None and self._delivery.is_open:
-            seconds = self.service.config.watch_progress_seconds or DEFAULT_PROGRESS_SECONDS
-            self._progress_timer = Timer(
-                self.service.scheduler,
-                max(seconds, MIN_PROGRESS_SECONDS),
-                self._notify_idle_watches,
-            )
+            seconds = self.service.config.watch_progress_seconds
+            self._progress_timer = Timer(self.service.scheduler, seconds, self._notify_idle_watches)
 
     def _notify_idle_watches(self) -> None:
         self._progress_timer = None

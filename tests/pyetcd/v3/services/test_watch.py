@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from pyetcd.base.scheduler import finish
+from pyetcd.config import parse
 from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES, ConnectionBudget
 from pyetcd.protocol.messages.election import LeaderRequest
 from pyetcd.protocol.messages.lock import LockRequest
@@ -397,10 +398,11 @@ def test_idle_watch_is_notified_of_progress():
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@pytest.mark.parametrize(("setting", "seconds", "count"), [(0, 600, 1), (0.001, 0.1, 3)])
+@pytest.mark.parametrize(("setting", "seconds", "count"), [("0", 600, 1), ("1ms", 0.1, 3)])
 def test_progress_notifications_never_flood_the_client(setting, seconds, count):
     cluster = SimulatedCluster(1)
-    client = Client(cluster, cluster.leader, watch_progress_seconds=setting)
+    config = parse([f"--watch-progress-notify-interval={setting}"], {})
+    client = Client(cluster, cluster.leader, watch_progress_seconds=config.watch_progress_seconds)
     call, requests = client.open("Watch.Watch")
     create(requests, progress_notify=True)
     call.take()

@@ -137,7 +137,7 @@ class WaitingPorts:
         hello = decode_hello(data, self._waiting.member.id)
         dialers = self._waiting.dialers
         if len(dialers) < MAX_DIALERS:
-            dialers.add(Dialer(hello.cluster_id, hello.recipient, tuple(sorted(hello.peer_urls))))
+            dialers.add(Dialer(hello.recipient, tuple(sorted(hello.peer_urls))))
         raise Refusal(NO_DATA, UNAVAILABLE)
 
     def _answer_members(self, request: Request) -> None:

@@ -39,7 +39,6 @@ class WithoutData(NamedTuple):
 class Dialer(NamedTuple):
     """A member with data that has dialed this one."""
 
-    cluster_id: int
     # The member ID that the dialer expected at this address.
     expected_id: int
     peer_urls: Urls

@@ -348,7 +348,7 @@ async def test_advice_follows_the_member_list_that_most_members_report(
 ) -> None:
     world = StaleWorld([OLD._replace(name="x"), CUT_OFF, LEADER], [CUT_OFF, LEADER, FOURTH], first)
     world.serve(world.current, *FOURTH.peer_urls)
-    world.dialers = {Dialer(RUNNING.id, 1, FOURTH.peer_urls)}
+    world.dialers = {Dialer(1, FOURTH.peer_urls)}
     assert "add this member first" in await reason(world, tmp_path)
 
 
@@ -384,7 +384,7 @@ async def test_member_counts_as_reached_only_if_its_previous_id_was_dialed(
     tmp_path: Path, expected_id: int, is_reached: bool
 ) -> None:
     world = World()
-    world.dialers = {Dialer(RUNNING.id, expected_id, (B,))}
+    world.dialers = {Dialer(expected_id, (B,))}
     world.serve(RUNNING, B, C)
     world.replies = {B: ["later: 3 leads"], C: ["later: there is no leader"]}
     assert await reason(world, tmp_path) == "there is no leader"
@@ -416,7 +416,7 @@ async def test_member_discovers_its_cluster_from_a_dialer_not_listed_in_its_flag
     tmp_path: Path,
 ) -> None:
     world, moved = World(), "http://1.0.0.4:1"
-    world.dialers = {Dialer(RUNNING.id, 1, (moved,))}
+    world.dialers = {Dialer(1, (moved,))}
     world.serve(Membership(RUNNING.id, {1: UNNAMED, 4: Member(4, "d", (moved,))}), moved)
     assert (await start(world, tmp_path)).identity.cluster_id == RUNNING.id
 

@@ -37,13 +37,13 @@ class World(FakeNetwork):
         self.waiting: Waiting | None = None
         self.questions: list[Hello] = []
         # Another member dials the old one.
-        self.dialers = {Dialer(RUNNING.id, 1, (B,))}
+        self.dialers = {Dialer(1, (B,))}
 
     def add_empty(self, url: str, member: int, flags: int = FLAGS_ID, dialer: str = "") -> None:
         """Let a member without data answer."""
         page = Waiting(Member(member, NAMES[url], (url,)), flags)
         if dialer:
-            page.dialers.add(Dialer(9, 9, (dialer,)))
+            page.dialers.add(Dialer(9, (dialer,)))
         self.answers[f"{url}/members"] = Answer(503, "", page.page())
 
     def network(self) -> Network:

@@ -1,7 +1,5 @@
 """The `version` and `options` commands."""
 
-from typing import Final
-
 import click
 
 from pyetcd.ctl.grammar import GoCommand, arguments
@@ -32,6 +30,3 @@ def options(ctx: click.Context) -> None:
         "Each has an environment variable, such as ETCDCTL_ENDPOINTS for --endpoints."
     )
     click.echo(formatter.getvalue(), nl=False)
-
-
-COMMANDS: Final = (version, options)

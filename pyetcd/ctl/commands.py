@@ -126,8 +126,10 @@ class Commands(MutableMapping[str, click.Command]):
     def __getitem__(self, name: str) -> click.Command:
         if name not in self._loaded:
             module = import_module(f"pyetcd.ctl.{self.modules[name]}")
-            self._loaded.update(
-                (command.name, command) for command in module.COMMANDS if command.name == name
+            (self._loaded[name],) = (
+                value
+                for value in vars(module).values()
+                if isinstance(value, click.Command) and value.name == name
             )
         return self._loaded[name]
 

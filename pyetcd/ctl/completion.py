@@ -145,6 +145,3 @@ def completion(ctx: click.Context, args: tuple[str, ...]) -> None:
     assert shell is not None, f"click does not know {args[0]}"
     shell.source_template = _SOURCES[args[0]]
     click.echo(shell(root.command, {}, name, variable).source())
-
-
-COMMANDS: Final = (completion,)

@@ -4,7 +4,6 @@
 """
 
 from pathlib import Path
-from typing import Final
 
 import click
 
@@ -79,9 +78,6 @@ def doctor(args: tuple[str, ...], wal_dir: str, repair: bool) -> None:
         click.echo(compare(reports))
     if not all(report.is_healthy for report in reports.values()):
         raise Failed(Exit.BAD_ARGUMENTS)
-
-
-COMMANDS: Final = (backup, doctor)
 
 
 def _path(text: str) -> Path | None:

@@ -6,7 +6,7 @@ import click
 
 from pyetcd.ctl.grammar import GoCommand, raw_arguments, string
 from pyetcd.ctl.settings import Settings, pass_settings
-from pyetcd.ctl.v2.snapshot_import import import_ as import_snapshot
+from pyetcd.ctl.v2 import snapshot_import
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.bulk import Batch, Planned, apply, common_folder, preview, preview_flags
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
@@ -21,7 +21,7 @@ MAX_FILE_BYTES: Final = 256 << 20
 _SHOWN_KEYS: Final = 5
 
 
-@click.command("import", cls=GoCommand, params=import_snapshot.params[:-1])
+@click.command("import", cls=GoCommand, params=snapshot_import.import_.params[:-1])
 @string("--prefix", text="folder to prepend to each name")
 @string("--strip-prefix", text="folder to remove from each name first")
 @preview_flags
@@ -46,7 +46,7 @@ def import_(
     if snap:
         if prefix or strip_prefix or dry_run or with_diff:
             raise bad_arguments("--snap supports neither prefixes nor a preview")
-        click.get_current_context().invoke(import_snapshot, args=args, snap=snap, **flags)
+        click.get_current_context().invoke(snapshot_import.import_, args=args, snap=snap, **flags)
         return
     if len(args) != 1:
         raise bad_arguments("import command needs one file, or - for the standard input")
@@ -103,6 +103,3 @@ def _put(kv: KeyValue, current: dict[bytes, KeyValue]) -> rpc.PutRequest:
     """Return a put request that preserves the lease of an existing key."""
     has_lease = kv.key in current and bool(current[kv.key].lease)
     return rpc.PutRequest(kv.key, kv.value, ignore_lease=has_lease)
-
-
-COMMANDS: Final = (import_,)

@@ -1,7 +1,6 @@
 """The `monitoring` commands, which print Prometheus alerting rules and a Grafana dashboard."""
 
 from importlib.resources import files
-from typing import Final
 
 import click
 
@@ -29,6 +28,3 @@ def dashboard() -> None:
     from pyetcd.monitoring.dashboard import create_dashboard
 
     click.echo(json.dumps(create_dashboard(), indent=2))
-
-
-COMMANDS: Final = (monitoring,)

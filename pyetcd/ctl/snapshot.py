@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import click
 
@@ -130,7 +130,6 @@ def _show_status(settings: Settings, found: "list[tuple[str, Status]]") -> None:
 
 snapshot.add_command(restore)
 snapshot.add_command(prune)
-COMMANDS: Final = (snapshot,)
 
 
 async def _save(settings: Settings, path: Path) -> tuple[str, bool]:

@@ -1,7 +1,6 @@
 """The `auth enable` and `auth disable` commands."""
 
 from http import HTTPStatus
-from typing import Final
 
 import click
 
@@ -69,6 +68,3 @@ async def disable(client: Client) -> None:
     """Disable authentication, so that everyone may read and write everything."""
     await client.auth.disable()
     click.echo("Authentication Disabled")
-
-
-COMMANDS: Final = (auth,)

@@ -59,9 +59,6 @@ def cluster_health(settings: Settings, wait: bool, forever: bool) -> None:
             raise
 
 
-COMMANDS: Final = (cluster_health,)
-
-
 async def wait_healthy(settings: Settings, client: Client) -> None:
     """Wait until all members are healthy; print each new report to stderr."""
     printed: list[str] = []

@@ -197,9 +197,6 @@ async def rmdir(client: Client, key: str) -> Event:
     return await client.delete(key, is_dir=True)
 
 
-COMMANDS: Final = (get, set_, mk, update, rm, ls, mkdir, setdir, updatedir, rmdir)
-
-
 def _on_key(settings: Settings, command: str, key: str, action: Action) -> None:
     """Run an action, and print a note if `key` is missing from the v2 API but exists in v3."""
 

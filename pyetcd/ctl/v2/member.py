@@ -96,6 +96,3 @@ async def update(client: Client, member_id: str, urls: str) -> None:
     """Change the peer URLs of a member."""
     await client.members.update(member_id, parse_urls(urls.split(",")))
     click.echo(f"Updated member with ID {member_id} in cluster")
-
-
-COMMANDS: Final = (member,)

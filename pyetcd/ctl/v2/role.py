@@ -113,5 +113,3 @@ _add_command(
     "granted",
 )
 _add_command("revoke", "Revoke access to a path that was granted.", "revoked")
-
-COMMANDS: Final = (role,)

@@ -82,9 +82,6 @@ def import_(settings: Settings, snap: str, hidden: tuple[str, ...], clients: int
     click.echo(f"finished importing {len(copies)} keys")
 
 
-COMMANDS: Final = (import_,)
-
-
 async def copy_keys(client: Client, source: Iterator[Copy]) -> None:
     """Write the keys from `source`, an iterator that is shared by concurrent workers."""
     for copy in source:

@@ -102,5 +102,3 @@ def _add_command(name: str, text: str) -> None:
 
 _add_command("grant", "Grant roles to a user.")
 _add_command("revoke", "Revoke roles from a user.")
-
-COMMANDS: Final = (user,)

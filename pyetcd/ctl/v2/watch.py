@@ -3,7 +3,6 @@
 import asyncio
 import os
 from contextlib import suppress
-from typing import Final
 
 import click
 
@@ -79,9 +78,6 @@ def exec_watch(
             await asyncio.gather(*running)
 
     run_until_interrupt(settings, action)
-
-
-COMMANDS: Final = (watch, exec_watch)
 
 
 async def start(program: list[str], event: Event) -> asyncio.subprocess.Process:

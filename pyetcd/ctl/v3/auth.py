@@ -314,9 +314,6 @@ def revoke_permission(
     with_cluster(settings, lambda cluster: _change(cluster, request, line))
 
 
-COMMANDS: Final = (auth, user, role)
-
-
 def _permitted(keys: tuple[str, ...], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
     """Return the key range that a permission covers. Raises Failed if the arguments conflict."""
     if len(keys) == 2 and (prefix or from_key):

@@ -68,9 +68,6 @@ def check() -> None:
     """Measure the cluster's performance or memory usage."""
 
 
-COMMANDS: Final = (check,)
-
-
 def _add_command(name: str, measure: Measure) -> None:
     @check.command(name, help=measure.__doc__)
     @click.option("--load", default="s", help="size of the test: s (default), m, l or xl")

@@ -316,5 +316,3 @@ _add_downgrade_command(
     DowngradeAction.ENABLE, "Begin a downgrade of etcd; pyetcd does not need this."
 )
 _add_downgrade_command(DowngradeAction.CANCEL, "Cancel a downgrade of etcd.", usage="")
-
-COMMANDS: Final = (member, alarm, move_leader, downgrade)

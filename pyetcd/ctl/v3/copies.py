@@ -166,6 +166,3 @@ def _unchanged(first: bytes, last: bytes, revision: int) -> rpc.Compare:
         mod_revision=revision + 1,
         range_end=last + b"\0",
     )
-
-
-COMMANDS: Final = (copy, move)

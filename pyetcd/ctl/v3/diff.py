@@ -2,7 +2,6 @@
 
 import sys
 from collections.abc import Iterator
-from typing import Final
 
 import click
 
@@ -118,6 +117,3 @@ def _differing(difference: Difference, names: list[bytes], as_hex: bool) -> Iter
         key, other = (first or second or KeyValue()).key, names[1] if first else names[0]
         yield f"{key_text(key, as_hex)}  (missing in {key_text(other, as_hex)})"
     yield from value_diff(first, second, as_hex=as_hex)
-
-
-COMMANDS: Final = (diff,)

@@ -7,7 +7,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from difflib import unified_diff
 from pathlib import Path
-from typing import Final
 
 import click
 
@@ -76,9 +75,6 @@ def edit(settings: Settings, name: str) -> None:
             mine = _merged(path, name, form, base.text, mine, now)
             base = now
     click.echo("nothing has changed", err=True)
-
-
-COMMANDS: Final = (edit,)
 
 
 def _read(settings: Settings, name: str) -> Version:

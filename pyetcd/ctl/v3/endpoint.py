@@ -267,9 +267,6 @@ def check_data_dir(path: Path) -> None:
         raise bad_arguments(f"{path} is not a data directory")
 
 
-COMMANDS: Final = (endpoint, defrag)
-
-
 def _report(
     settings: Settings,
     is_cluster: bool,

@@ -53,9 +53,6 @@ def health(settings: Settings, wait: bool, wait_timeout: float) -> None:
         raise Failed(code)
 
 
-COMMANDS: Final = (health,)
-
-
 def _wait(settings: Settings, timeout_seconds: float) -> dict[str, Any]:
     """Return the first verdict without obstacles, or the last one. Prints progress to stderr."""
     deadline = time.monotonic() + (timeout_seconds or float("inf"))

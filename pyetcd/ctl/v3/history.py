@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator
 from contextlib import closing
-from typing import Final
 
 import click
 
@@ -140,9 +139,6 @@ async def undelete(cluster: ClusterClient, name: str, without_lease: bool) -> No
     if not answer.succeeded:
         raise failure(f"{name} exists; see its older values with: {key_command('history', name)}")
     show(cluster.settings, answer, ["OK"])
-
-
-COMMANDS: Final = (history, undelete)
 
 
 async def changes(cluster: ClusterClient, key: bytes) -> list[Event]:

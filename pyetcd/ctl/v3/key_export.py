@@ -3,7 +3,6 @@
 import tempfile
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
 
 import click
 
@@ -75,6 +74,3 @@ def _write(name: str, content: str) -> None:
         unfinished.replace(path)
     finally:
         unfinished.unlink(missing_ok=True)
-
-
-COMMANDS: Final = (export,)

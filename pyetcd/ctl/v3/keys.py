@@ -355,6 +355,3 @@ async def compaction(cluster: ClusterClient, revision_text: str, physical: bool)
         raise failure(error) from error
     await cluster.call(rpc.CompactionRequest(revision, physical), rpc.CompactionResponse)
     click.echo(f"compacted revision {revision}")
-
-
-COMMANDS: Final = (get, put, delete, compaction)

@@ -139,9 +139,6 @@ def keep_alive(settings: Settings, id_text: str, once: bool) -> None:
     with_cluster(settings, action, limited=once, needs_loop=not once)
 
 
-COMMANDS: Final = (lease,)
-
-
 async def _renew(cluster: ClusterClient, lease_id: int) -> int:
     """Renew a lease once, and return its TTL, which is 0 if the lease has expired."""
     with closing(

@@ -54,6 +54,3 @@ def child_name(prefix: bytes, key: bytes) -> bytes:
     """Truncate a key after the first slash that follows `prefix`, ignoring a leading slash."""
     slash = key.find(b"/", max(len(prefix), 1))
     return key if slash < 0 else key[: slash + 1]
-
-
-COMMANDS: Final = (list_,)

@@ -131,9 +131,6 @@ def elect(settings: Settings, name: str, value: str | None = None, *, listen: bo
         _with_signals(settings, lambda cluster: _own(cluster, name, value, _TTL_SECONDS))
 
 
-COMMANDS: Final = (lock, elect)
-
-
 async def _observe(cluster: ClusterClient, name: str) -> None:
     """Print each leader. Unlike the Observe method, a watch can tell that its member hangs."""
     keys, shown = range_of(f"{name}/", True), None

@@ -217,6 +217,3 @@ def _reverted(
         revision = header_of(answer).revision
         undo = undo_command(name, [revision], is_prefix=bool(request.range_end), settings=settings)
         yield f"to undo this: {undo}"
-
-
-COMMANDS: Final = (revert,)

@@ -63,9 +63,6 @@ def top(settings: Settings, cluster: bool, sort_by: str, depth: int, limit: int)
         raise Failed(Exit.ERROR)
 
 
-COMMANDS: Final = (top,)
-
-
 def _merged(rows: Iterable[TopRow], name: Callable[[TopRow], object], order: str) -> list[TopRow]:
     """Sum the rows that have the same `name`. Each total keeps the prefix of its busiest row."""
     totals: dict[object, TopRow] = {}

@@ -77,9 +77,6 @@ def txn(settings: Settings, interactive: bool) -> None:
     with_cluster(settings, action)
 
 
-COMMANDS: Final = (txn,)
-
-
 def read_part() -> Iterator[str]:
     """Yield the lines of stdin up to the next empty line. Raises Failed at EOF."""
     while line := sys.stdin.readline():

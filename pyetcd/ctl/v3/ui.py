@@ -3,7 +3,6 @@
 import asyncio
 from contextlib import AsyncExitStack, suppress
 from functools import partial
-from typing import Final
 
 import click
 
@@ -32,9 +31,6 @@ def ui(settings: Settings, port: int, no_browser: bool) -> None:
     # Ctrl-C is the normal way to stop this command.
     with interrupted_by_signals(), suppress(KeyboardInterrupt):
         with_cluster(settings, serve, limited=False, needs_loop=True)
-
-
-COMMANDS: Final = (ui,)
 
 
 async def _serve(cluster: ClusterClient, *, port: int, opens_browser: bool) -> None:

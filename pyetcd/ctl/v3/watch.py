@@ -94,9 +94,6 @@ def watch(
         )
 
 
-COMMANDS: Final = (watch,)
-
-
 def watch_request(
     args: tuple[str, ...], *, prefix: bool, rev: int, prev_kv: bool, progress_notify: bool
 ) -> rpc.WatchCreateRequest:

@@ -90,5 +90,3 @@ def mirror(
 make_mirror: Final = GoCommand(
     "make-mirror", callback=mirror.callback, params=mirror.params, help=mirror.help, hidden=True
 )
-
-COMMANDS: Final = (mirror, make_mirror)

@@ -1,6 +1,5 @@
 """Configures a client from the variables and the client folder that pyetcdctl reads."""
 
-import asyncio
 import os
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -9,7 +8,6 @@ from typing import Any, Final
 from pyetcd.base.parsers.go_duration import parse_duration
 from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.errors import BadSetting
-from pyetcd.client.exchange import complete
 from pyetcd.client.settings import ConnectionSettings
 
 _PREFIX: Final = "ETCDCTL_"
@@ -66,12 +64,11 @@ def read_arguments(
 
 
 def _find_endpoints(settings: ConnectionSettings, default: str) -> Sequence[str]:
-    finding = settings.find_endpoints([default], warn)
     if not settings.discovery_srv:
-        return complete(finding)
+        return settings.find_endpoints([default])
     # DNS discovery needs an event loop, and this thread may already be running one.
     with ThreadPoolExecutor(1) as thread:
-        return thread.submit(asyncio.run, finding).result()
+        return thread.submit(settings.find_endpoints, [default], warn).result()
 
 
 def _parse(variable: str, default: object) -> object:

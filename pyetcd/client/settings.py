@@ -69,15 +69,15 @@ class ConnectionSettings:
         endpoints.authorization = self.auth_jwt_token
         endpoints.tls_hint = self.tls_hint
 
-    async def find_endpoints(
-        self, default: Sequence[str], warn: Warn = _print_warning
-    ) -> Sequence[str]:
-        """Return the endpoints. Raises BadSetting if DNS discovery is enabled and fails."""
+    def find_endpoints(self, default: Sequence[str], warn: Warn = _print_warning) -> Sequence[str]:
+        """Return the endpoints. DNS discovery runs an event loop, and may raise BadSetting."""
         if self.discovery_srv:
+            import asyncio
+
             from pyetcd.client.endpoints import Ranked
             from pyetcd.client.v2 import discover
 
-            urls = await discover(self.discovery_srv, suffix=self.discovery_srv_name)
+            urls = asyncio.run(discover(self.discovery_srv, suffix=self.discovery_srv_name))
             if self.insecure_discovery:
                 return urls
             for url in urls:

@@ -14,7 +14,7 @@ from click.shell_completion import CompletionItem
 from pyetcd.client.errors import ClientError
 from pyetcd.ctl.settings import Failed, Settings, with_client_folder
 from pyetcd.ctl.v3.arguments import encoded, selected
-from pyetcd.ctl.v3.connection import ClusterClient, connect_directly, find_now, run_directly
+from pyetcd.ctl.v3.connection import ClusterClient, connect_directly, find, run_directly
 from pyetcd.ctl.v3.listing import child_name, children
 from pyetcd.ctl.v3.other_api import read_v2_node
 from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse, SortOrder
@@ -58,7 +58,7 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
     async def action() -> Mapping[str, str | None]:
         """Return the completions with their descriptions, which some shells display."""
         completed = with_client_folder(settings, warn=lambda _: None)
-        async with connect_directly(completed, *find_now(completed)) as cluster:
+        async with connect_directly(completed, *find(completed)) as cluster:
             if "key" in usage or "range_end" in usage:
                 return dict.fromkeys(await (_v2_keys if is_v2 else _v3_keys)(cluster, word))
             return {} if is_v2 else await _others(cluster, usage)

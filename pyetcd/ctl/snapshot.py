@@ -54,7 +54,8 @@ def save(settings: Settings, file: str) -> None:
         raise bad_arguments(
             "snapshot save writes a local file; for S3, set --backup-dir on members"
         )
-    version, has_leader = asyncio.run(_save(settings, Path(file)))
+    cluster = ClusterClient(settings, *find(settings))
+    version, has_leader = asyncio.run(_save(cluster, Path(file)))
     if not has_leader:
         click.echo(
             "Warning: the cluster has no leader, so the newest writes may be missing from the"
@@ -132,7 +133,7 @@ snapshot.add_command(restore)
 snapshot.add_command(prune)
 
 
-async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
+async def _save(cluster: ClusterClient, path: Path) -> tuple[str, bool]:
     """Save a backup from the first endpoint that can send one.
 
     Returns the server's version and whether the cluster has a leader.
@@ -142,7 +143,7 @@ async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
 
     version, has_leader = "", True
     try:
-        async with ClusterClient(settings, *await find(settings)) as cluster:
+        async with cluster:
             with progress("saving") as saving:
 
                 async def pieces() -> AsyncIterator[bytes]:
@@ -164,7 +165,7 @@ async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
                     await backup.save(
                         cluster.endpoints.urls[0],
                         path,
-                        tls=settings.create_tls_context(),
+                        tls=cluster.settings.create_tls_context(),
                         headers={"Authorization": user.header()} if user else {},
                         progress=saving,
                     )

@@ -99,13 +99,8 @@ def _find(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
     defaults = Ranked(
         endpoint.replace("http:", f"{settings.default_scheme}:") for endpoint in DEFAULT_ENDPOINTS
     )
-    finding = settings.find_endpoints(defaults)
     try:
-        if not settings.discovery_srv:
-            return complete(finding), settings.find_user()
-        import asyncio
-
-        return asyncio.run(finding), settings.find_user()
+        return settings.find_endpoints(defaults), settings.find_user()
     except BadSetting as error:
         raise refuse(str(error)) from error
 

@@ -6,7 +6,7 @@ import re
 import statistics
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import repeat
 from typing import Final, TypeAlias
@@ -87,15 +87,21 @@ def _add_command(name: str, measure: Measure) -> None:
         if chosen is None:
             hint = "expected s, m, l or xl"
             raise failure(f"unknown load option {load}", Exit.BAD_FEATURE, hint)
-        run(_check(settings, measure, chosen, prefix, auto_compact, auto_defrag))
+        run(_check(settings, find(settings), measure, chosen, prefix, auto_compact, auto_defrag))
 
 
 async def _check(
-    settings: Settings, measure: Measure, load: Load, prefix: str, compact: bool, defrag: bool
+    settings: Settings,
+    access: tuple[Sequence[str], tuple[str, str]],
+    measure: Measure,
+    load: Load,
+    prefix: str,
+    compact: bool,
+    defrag: bool,
 ) -> None:
     """Run a measurement, print its results and delete its keys."""
     settings, keys = replace(settings, command_timeout=_TIMEOUT_SECONDS), range_of(prefix, True)
-    urls, user = await find(settings)
+    urls, user = access
     async with ClusterClient(settings, urls, user) as cluster:
         if (await cluster.call(rpc.RangeRequest(*keys, limit=1), rpc.RangeResponse)).kvs:
             remedy = f"Delete with 'pyetcdctl del --prefix {prefix}' first"

@@ -18,7 +18,7 @@ from pyetcd.ctl.v3.connection import (
     bad_arguments,
     connect_directly,
     failure,
-    find_now,
+    find,
     run_directly,
     with_cluster,
 )
@@ -282,7 +282,7 @@ def move_leader(settings: Settings, id_or_name: str) -> None:
         hint = f"no response from {' '.join(errors)}" if errors else ""
         raise bad_arguments(f"no leader endpoint given at [{' '.join(urls)}]", hint)
 
-    urls, user = find_now(settings)
+    urls, user = find(settings)
     run_directly(action())
 
 

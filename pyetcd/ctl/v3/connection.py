@@ -179,28 +179,24 @@ def with_cluster(
 ) -> Result:
     """Run an action and return its result. If `limited` is true, the command timeout applies.
 
-    Pass `needs_loop=True` if the action waits for several things concurrently.
+    Pass `needs_loop=True` if the action waits for several things concurrently. It is then never
+    limited.
     """
     if settings.output not in FORMATS:
         # Check this before sending the request, which may modify the cluster.
         hint = f"{settings.output} is not one of: {', '.join(FORMATS)}"
         raise failure("unsupported output format", Exit.BAD_FEATURE, hint)
-    if needs_loop:
-        return run(_with_loop(settings, action, settings.command_timeout if limited else 0))
+    urls, user = find(settings)
 
     async def act() -> Result:
-        async with connect_directly(settings, *find_now(settings), limited=limited) as cluster:
+        if needs_loop:
+            cluster = ClusterClient(settings, urls, user)
+        else:
+            cluster = connect_directly(settings, urls, user, limited=limited)
+        async with cluster:
             return await action(cluster)
 
-    return run_directly(act())
-
-
-async def _with_loop(settings: Settings, action: Action[Result], seconds: float) -> Result:
-    import asyncio
-
-    urls, user = await find(settings)
-    async with ClusterClient(settings, urls, user) as cluster, asyncio.timeout(seconds or None):
-        return await action(cluster)
+    return run(act()) if needs_loop else run_directly(act())
 
 
 def run(action: Coroutine[Any, Any, Result]) -> Result:
@@ -222,25 +218,16 @@ async def _reported(action: Awaitable[Result]) -> Result:
         raise failure(error) from error
 
 
-async def find(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
+def find(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
     """Return the endpoints and the credentials. Raises Failed if the settings are invalid."""
     if settings.endpoints and not settings.endpoints.strip(", "):
         # Without this check, --endpoints="$A,$B" would silently mean localhost if both were unset.
         hint = "--endpoints is empty; does a variable in it have no value?"
         raise failure("etcdclient: no available endpoints", Exit.BAD_CONNECTION, hint)
     try:
-        return await settings.find_endpoints(DEFAULT_ENDPOINTS), settings.find_user()
+        return settings.find_endpoints(DEFAULT_ENDPOINTS), settings.find_user()
     except BadSetting as error:
         raise bad_arguments(str(error)) from error
-
-
-def find_now(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
-    """Like `find`, but for use outside an event loop."""
-    if not settings.discovery_srv:
-        return complete(find(settings))
-    import asyncio
-
-    return asyncio.run(find(settings))
 
 
 def connect_directly(

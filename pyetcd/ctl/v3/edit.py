@@ -14,7 +14,7 @@ from pyetcd.base.system.process import interrupted_by_signals
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
-from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, find_now, with_cluster
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, find, with_cluster
 from pyetcd.ctl.v3.formats import format_of, on_one_line, problem, with_line_breaks
 from pyetcd.ctl.v3.keys import note_missing
 from pyetcd.ctl.v3.merge import MARKS, has_marks, merge
@@ -55,7 +55,7 @@ def edit(settings: Settings, name: str) -> None:
     someone else has changed the key meanwhile, the changes are merged, or you are shown the
     conflict.
     """
-    user, password = find_now(settings)[1]
+    user, password = find(settings)[1]
     if user:  # Remember the password. Otherwise, every request would prompt for it again.
         settings = replace(settings, user=f"{user}:{password}", password="")
     base = _read(settings, name)

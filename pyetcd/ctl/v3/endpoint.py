@@ -27,7 +27,7 @@ from pyetcd.ctl.v3.connection import (
     connect_directly,
     describe,
     failure,
-    find_now,
+    find,
     run_directly,
 )
 from pyetcd.ctl.v3.output import (
@@ -345,7 +345,7 @@ async def _require_member(client: ClusterClient, target: _Target) -> None:
 
 
 def _find_targets(settings: Settings, is_cluster: bool) -> tuple[list[_Target], tuple[str, str]]:
-    urls, user = find_now(settings)
+    urls, user = find(settings)
     if not is_cluster:
         return [*map(_Target, urls)], user
 

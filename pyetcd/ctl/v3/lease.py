@@ -136,7 +136,7 @@ def keep_alive(settings: Settings, id_text: str, once: bool) -> None:
             error = Refused(404, "etcdserver: requested lease not found")
             raise failure(error, Exit.BAD_CONNECTION)
 
-    with_cluster(settings, action, limited=once, needs_loop=not once)
+    with_cluster(settings, action, needs_loop=not once)
 
 
 async def _renew(cluster: ClusterClient, lease_id: int) -> int:

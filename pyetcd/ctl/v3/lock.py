@@ -232,9 +232,7 @@ async def _run(program: list[str], variables: dict[str, str], lock: Lock) -> int
 def _with_signals(
     settings: Settings, act: Callable[[ClusterClient], Coroutine[None, None, None]]
 ) -> None:
-    with_cluster(
-        settings, lambda cluster: _until_signal(act(cluster)), limited=False, needs_loop=True
-    )
+    with_cluster(settings, lambda cluster: _until_signal(act(cluster)), needs_loop=True)
 
 
 async def _until_signal(work: Coroutine[None, None, None]) -> None:

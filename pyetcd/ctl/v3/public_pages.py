@@ -11,7 +11,7 @@ from pyetcd.client.errors import ClientError, NotEtcd
 from pyetcd.client.exchange import complete
 from pyetcd.client.request import EndpointRequest
 from pyetcd.ctl.settings import Settings
-from pyetcd.ctl.v3.connection import connect_directly, find_now
+from pyetcd.ctl.v3.connection import connect_directly, find
 
 Page: TypeAlias = dict[str, Any]
 
@@ -26,7 +26,7 @@ def ask_members(
     The error is NotEtcd if an endpoint lacks the page. If no page satisfies `is_enough`, the rest
     of the cluster is queried too, in case the given endpoints are partitioned or on an old release.
     """
-    found = _ask_all(settings, find_now(settings)[0], path, field)
+    found = _ask_all(settings, find(settings)[0], path, field)
     pages = [result for result in found.values() if isinstance(result, dict)]
     reached = [url for url, result in found.items() if isinstance(result, dict | NotEtcd)]
     if reached and not any(map(is_enough, pages)):

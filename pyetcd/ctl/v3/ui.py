@@ -30,7 +30,7 @@ def ui(settings: Settings, port: int, no_browser: bool) -> None:
     serve = partial(_serve, port=port, opens_browser=not no_browser)
     # Ctrl-C is the normal way to stop this command.
     with interrupted_by_signals(), suppress(KeyboardInterrupt):
-        with_cluster(settings, serve, limited=False, needs_loop=True)
+        with_cluster(settings, serve, needs_loop=True)
 
 
 async def _serve(cluster: ClusterClient, *, port: int, opens_browser: bool) -> None:

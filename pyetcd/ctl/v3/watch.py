@@ -83,14 +83,11 @@ def watch(
     # Like etcdctl, reconnect silently.
     with without_warnings("pyetcd.client.v3"):
         if interactive:
-            with_cluster(settings, _interactive, limited=False, needs_loop=True)
+            with_cluster(settings, _interactive, needs_loop=True)
             return
         request = watch_request(_watched(args), **flags)
         with_cluster(
-            settings,
-            lambda cluster: _Watch(cluster, request, program).follow(),
-            limited=False,
-            needs_loop=True,
+            settings, lambda cluster: _Watch(cluster, request, program).follow(), needs_loop=True
         )
 
 

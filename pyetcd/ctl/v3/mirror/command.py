@@ -72,7 +72,7 @@ def mirror(
     target = "" if no_dest_prefix else dest_prefix or prefix
 
     async def action(source: ClusterClient) -> None:
-        async with ClusterClient(other, *await find(other)) as destination:
+        async with ClusterClient(other, *find(other)) as destination:
             is_source = set(destination.endpoints.urls) <= set(source.endpoints.urls)
             if is_source and not (other.user or other.auth_jwt_token):
                 destination.endpoints.authorization = settings.auth_jwt_token
@@ -84,7 +84,7 @@ def mirror(
                 once=once,
             ).run()
 
-    with_cluster(settings, action, limited=False, needs_loop=True)
+    with_cluster(settings, action, needs_loop=True)
 
 
 make_mirror: Final = GoCommand(

@@ -148,14 +148,11 @@ def event_from(answer: Answer) -> Event:
 def node_from(fields: Any) -> Node:
     if not isinstance(fields, dict):
         raise NotEtcd
-    children = fields.get("nodes") or []
-    if not isinstance(children, list):
-        raise NotEtcd
     return Node(
         key=text_of(fields, "key"),
         value=text_of(fields, "value"),
         is_dir=fields.get("dir") is True,
-        nodes=tuple(node_from(child) for child in children),
+        nodes=tuple(node_from(child) for child in list_of(fields, "nodes")),
         created_index=number_of(fields, "createdIndex"),
         modified_index=number_of(fields, "modifiedIndex"),
         expiration=text_of(fields, "expiration"),

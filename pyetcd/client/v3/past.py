@@ -78,22 +78,8 @@ class Past:
         return await self._changes(range_of(prefix, True), limit)
 
     async def _changes(self, keys: KeyRange, limit: int) -> tuple[Change, ...]:
-        limit = counted("limit", limit, 0)
-        request, more = history.ChangesRequest(*keys), True
-        found: list[Change] = []
-        while more and (not limit or len(found) < limit):
-            if found:
-                # A page can end in the middle of a revision, so resume at that revision and skip
-                # the changes already received.
-                last = request.max_revision = found[-1].kv.mod_revision
-                request.skip = sum(change.kv.mod_revision == last for change in found)
-            request.limit = limit and limit - len(found)
-            page = await self._gateway.call(
-                request, history.ChangesResponse, idempotent=True, target="/v3/history/changes"
-            )
-            found += map(_change_from, page.events)
-            more = page.more
-        return tuple(found)
+        events = await read_changes(self._gateway, keys, counted("limit", limit, 0))
+        return tuple(map(_change_from, events))
 
     async def revision_at(self, moment: datetime) -> int:
         """Return the revision that was current at `moment`, for use with `get` or `revert`.
@@ -134,6 +120,26 @@ class Past:
         )
         names = tuple(decoded(listed.key) for listed in done.keys[: done.left_out])
         return Reverted(header_of(done).revision, done.put, done.deleted, done.left_out, names)
+
+
+async def read_changes(
+    gateway: GatewayClient, keys: KeyRange, limit: int, min_revision: int = 0, max_revision: int = 0
+) -> list[history.HistoryEvent]:
+    """Return the changes to a key range, newest first. A limit or revision of 0 sets no bound."""
+    request = history.ChangesRequest(*keys, min_revision=min_revision, max_revision=max_revision)
+    found: list[history.HistoryEvent] = []
+    while True:
+        request.limit = limit and limit - len(found)
+        page = await gateway.call(
+            request, history.ChangesResponse, idempotent=True, target="/v3/history/changes"
+        )
+        found += page.events
+        if not page.more or len(found) == limit:
+            return found
+        # A page can end in the middle of a revision, so resume at that revision and skip the
+        # changes already received.
+        last = request.max_revision = found[-1].kv.mod_revision
+        request.skip = sum(event.kv.mod_revision == last for event in found)
 
 
 def _change_from(event: history.HistoryEvent) -> Change:

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from pyetcd.client.errors import ClientError, NotEtcd, Refused, Unavailable
+from pyetcd.client.errors import ClientError, NotEtcd, PermissionDenied, Refused, Unavailable
 from pyetcd.ctl.grammar import switch
 from pyetcd.ctl.settings import Settings
 from pyetcd.ctl.signals import deferred_signals
@@ -21,7 +21,6 @@ from pyetcd.ctl.v3.undo import lacks_undo, undo_command
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.history import RevertRequest, RevertResponse
 from pyetcd.protocol.messages.kv import KeyValue
-from pyetcd.protocol.v3_errors import PERMISSION_REFUSED
 
 
 class Planned(NamedTuple):
@@ -221,7 +220,7 @@ async def _is_denied(cluster: ClusterClient, prefix: bytes) -> bool:
     try:
         await cluster.call(RevertRequest(*selected(prefix, prefix=True)), RevertResponse)
     except (Refused, NotEtcd) as error:
-        return str(error) == PERMISSION_REFUSED[1]
+        return isinstance(error, PermissionDenied)
     return False
 
 

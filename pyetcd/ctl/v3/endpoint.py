@@ -7,6 +7,7 @@ import json
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -14,7 +15,7 @@ import click
 
 from pyetcd.base.parsers.go_duration import to_text
 from pyetcd.base.parsers.sizes import size_text
-from pyetcd.client.errors import ClientError, Refused
+from pyetcd.client.errors import ClientError, PermissionDenied
 from pyetcd.client.exchange import complete
 from pyetcd.client.request import EndpointRequest
 from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, number, string, switch
@@ -49,7 +50,6 @@ from pyetcd.protocol.messages.slow_requests import SlowRequest, SlowRequestsRequ
 _CLUSTER: Final = switch("--cluster", text="use the endpoints that the members advertise")
 # The key that a health check reads. Any key will do, because the read only tests for a quorum.
 _HEALTH_KEY: Final = b"health"
-_NO_PERMISSION: Final = "etcdserver: permission denied"
 # The maximum number of concurrent health checks
 _MAX_CHECKS: Final = 16
 
@@ -206,11 +206,8 @@ def health(settings: Settings, cluster: bool) -> None:
 
 async def _problem(member: ClusterClient) -> str:
     """Return the reason why a member cannot commit, or ""."""
-    try:
+    with suppress(PermissionDenied):
         await member.execute(RangeRequest(_HEALTH_KEY))
-    except Refused as error:
-        if error.message != _NO_PERMISSION:
-            raise
     alarms = (await member.execute(maintenance.AlarmRequest())).alarms
     names = "".join(f"{AlarmType(each.alarm).name} " for each in alarms)
     return f"Active Alarm(s): {names}" if names else ""

@@ -2,10 +2,12 @@
 
 from collections.abc import AsyncIterator
 from contextlib import closing
+from functools import partial
 
 import click
 
-from pyetcd.client.errors import NotEtcd, Refused
+from pyetcd.client.errors import NotEtcd, Refused, RevisionCompacted
+from pyetcd.client.v3.past import read_changes
 from pyetcd.ctl.grammar import GoCommand, number, past_time, switch
 from pyetcd.ctl.shell import key_command
 from pyetcd.ctl.v3.arguments import encoded, selected
@@ -16,7 +18,7 @@ from pyetcd.ctl.v3.moment import EXAMPLES, find_revision, not_offered, origin_te
 from pyetcd.ctl.v3.output import header_of, key_text, show, text
 from pyetcd.ctl.v3.transactions import read_each
 from pyetcd.protocol.messages import rpc
-from pyetcd.protocol.messages.history import ChangesRequest, ChangesResponse, HistoryEvent
+from pyetcd.protocol.messages.history import ChangesResponse, HistoryEvent
 from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
 from pyetcd.protocol.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
 
@@ -43,13 +45,11 @@ async def history(
     key as it was at a revision.
     """
     key, range_end = selected(encoded(name), prefix=prefix)
-    request = ChangesRequest(key, range_end, limit=limit)
-    if start:
-        request.min_revision = await find_revision(cluster, start) + 1
-    if end:
-        request.max_revision = await find_revision(cluster, end)
+    first = await find_revision(cluster, start) + 1 if start else 0
+    last = await find_revision(cluster, end) if end else 0
+    read = partial(read_changes, cluster.gateway, (key, range_end), max(limit, 0), first, last)
     try:
-        found = [change async for change in _newest_changes(cluster, request)][::-1]
+        found = (await cluster.connected(read))[::-1]
     except (Refused, NotEtcd) as error:
         refusal = not_offered(error, "shows the history of single keys only", "")
         if prefix or start or end or (isinstance(error, Refused) and error.status != 404):
@@ -66,25 +66,6 @@ async def history(
     show(cluster.settings, ChangesResponse(events=found), lines)
 
 
-async def _newest_changes(
-    cluster: ClusterClient, request: ChangesRequest
-) -> AsyncIterator[HistoryEvent]:
-    """Yield changes, newest first, fetching them one page at a time."""
-    left = request.limit
-    while True:
-        answer = await cluster.call(request, ChangesResponse)
-        for change in answer.events:
-            yield change
-        left -= len(answer.events)
-        if not answer.more or left == 0:
-            return
-        last = answer.events[-1].kv.mod_revision
-        count = sum(event.kv.mod_revision == last for event in answer.events)
-        request.skip = count + (request.skip if last == request.max_revision else 0)
-        request.max_revision = last
-        request.limit = max(left, 0)
-
-
 async def _diff_lines(cluster: ClusterClient, found: list[HistoryEvent]) -> AsyncIterator[str]:
     """Yield each change, followed by a diff against the key's previous value."""
     as_hex = cluster.settings.hex
@@ -96,9 +77,7 @@ async def _diff_lines(cluster: ClusterClient, found: list[HistoryEvent]) -> Asyn
         if kv.key not in previous and kv.version != 1:
             try:
                 previous |= await read_each(cluster, [kv.key], kv.mod_revision - 1)
-            except Refused as error:
-                if "compacted" not in str(error):
-                    raise
+            except RevisionCompacted:
                 yield "  its previous value has been compacted"
         after = kv if kv.version else None
         for line in value_diff(previous.get(kv.key), after, as_hex=as_hex):

@@ -1,7 +1,8 @@
 """Looks up a request's gateway path and response type in the v3 method table."""
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
+from pyetcd.client.grpc.methods import COMMON
 from pyetcd.protocol.messages import Message, rpc
 
 
@@ -14,22 +15,14 @@ class Route(NamedTuple):
     only_reads: bool
 
 
-# The routes for get, put and del. They are hard-coded because importing the method table would slow
-# startup by several percent.
-CACHED: Final[dict[type[Message], Route]] = {
-    rpc.RangeRequest: Route("/v3/kv/range", rpc.RangeResponse, only_reads=True),
-    rpc.PutRequest: Route("/v3/kv/put", rpc.PutResponse, only_reads=False),
-    rpc.DeleteRangeRequest: Route("/v3/kv/deleterange", rpc.DeleteRangeResponse, only_reads=False),
-}
-
-
 def route_of(request: Message, name: str = "") -> Route:
     """Return the route for the method called `name`, or for the first method that takes `request`.
 
     Raises LookupError if none matches.
     """
-    if not name and type(request) in CACHED:
-        return CACHED[type(request)]
+    # For get, put and del, importing the method table would slow startup by several percent.
+    if not name and (common := COMMON.get(type(request))):
+        return Route(common.target, common.response, isinstance(request, rpc.RangeRequest))
     from pyetcd.v3.methods import METHODS
 
     for row in [METHODS[name]] if name else METHODS.values():

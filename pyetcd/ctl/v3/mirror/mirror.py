@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from pyetcd.base.step_size import StepSize
-from pyetcd.client.errors import Refused, Unavailable, has_hint
+from pyetcd.client.errors import PermissionDenied, Refused, RevisionCompacted, Unavailable, has_hint
 from pyetcd.client.v3.watch import Batch, EventStream
 from pyetcd.client.v3.watch_connection import Compacted, Disconnected
 from pyetcd.client.v3.wire import prefix_end
@@ -36,18 +36,12 @@ _PAGE_KEYS: Final[StepSize] = 100
 _RETRY_SECONDS: Final = 1.0
 # The TTL of the probe lease that detects whether source and destination are the same cluster
 _LEASE_SECONDS: Final = 10
-_COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
-_DENIED: Final = "etcdserver: permission denied"
 _UNCHECKED: Final = (
     f"Warning: the user may not read {PROGRESS_KEYS.decode()} on the source, so a mirror in the"
     " opposite direction would go unnoticed; to check for one, grant read access to that prefix"
 )
 # The HTTP status of errors such as "too many requests" and "database space exceeded"
 _EXHAUSTED: Final = 429
-
-
-class _Compacted(Exception):
-    """The source no longer has a revision that the mirror needs."""
 
 
 class _Overtaken(Exception):
@@ -81,7 +75,7 @@ class Keys:
     async def read(self, name: bytes, revision: int = 0) -> tuple[dict[bytes, bytes], bytes | None]:
         """Return (values, next_name) for the page of keys that starts at `name`.
 
-        `next_name` is None on the last page. Raises _Compacted if `revision` has been compacted.
+        `next_name` is None on the last page. Raises RevisionCompacted if `revision` is gone.
         """
         request = rpc.RangeRequest(*self.range_from(name), limit=_PAGE_KEYS, revision=revision)
         answer = await self.ask(request)
@@ -89,21 +83,19 @@ class Keys:
         return found, self.name_of(answer.kvs[-1].key) + b"\0" if answer.more else None
 
     async def has_any(self, first: bytes, last: bytes, revision: int) -> bool:
-        """Return whether any key from `first` to `last` exists at `revision`. Raises _Compacted."""
+        """Return whether any key from `first` to `last` exists at `revision`."""
         start, end = self.prefix + first, self.prefix + last + b"\0"
         request = rpc.RangeRequest(start, end, limit=1, revision=revision, keys_only=True)
         return bool((await self.ask(request)).kvs)
 
     async def ask(self, request: rpc.RangeRequest) -> rpc.RangeResponse:
-        """Send a range request. Raises _Compacted if its revision has been compacted.
+        """Send a range request. Raises RevisionCompacted if its revision has been compacted.
 
         A permanent refusal by the destination is raised as Failed, with a hint that says so.
         """
         try:
             return await self.cluster.call(request, rpc.RangeResponse)
         except Refused as error:
-            if error.message == _COMPACTED:
-                raise _Compacted from error
             if self.is_destination and not _is_temporary(error):
                 hint = "this error comes from the destination"
                 if not has_hint(error):
@@ -153,7 +145,7 @@ class Mirror:
                 if self._once:
                     return
                 await self._follow(progress)
-            except (_Compacted, Compacted):
+            except (RevisionCompacted, Compacted):
                 click.echo("the source has compacted the next revision: comparing all keys")
                 self._starts_over = True
             except _Overtaken:
@@ -221,9 +213,7 @@ class Mirror:
         request = rpc.RangeRequest(PROGRESS_KEYS, prefix_end(PROGRESS_KEYS))
         try:
             answer = await self._source.cluster.call(request, rpc.RangeResponse)
-        except Refused as error:
-            if error.message != _DENIED:
-                raise
+        except PermissionDenied:
             # This read fails too if the user may not read the mirrored keys either.
             request = rpc.RangeRequest(*self._source.range_from(b""), limit=1, keys_only=True)
             header = header_of(await self._source.ask(request))
@@ -344,7 +334,7 @@ class Mirror:
     # -------------------------------------------------------------------------------------- copying
 
     async def _copy(self, progress: Progress) -> Progress:
-        """Make the destination match the source at `progress.revision`. Raises _Compacted."""
+        """Make the destination match the source at `progress.revision`, unless it is compacted."""
         start = progress.copied_to
         while start is not None:
             wanted, source_end = await self._source.read(start, progress.revision)

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from pyetcd.deployment import InitError, settings
+from pyetcd.deployment import InitError
 from pyetcd.deployment.draft import Draft
 from pyetcd.deployment.layout import BALANCER_LIST
 from pyetcd.deployment.machines import Host, parse_host
@@ -10,7 +10,7 @@ from pyetcd.deployment.machines import Host, parse_host
 
 def read_balancers(draft: Draft, admin: Path) -> list[Host]:
     """Return the listed hosts. Raises InitError or OSError."""
-    lines = _text(draft, admin).split("\n")
+    lines = draft.text(admin / BALANCER_LIST).split("\n")
     try:
         return [host for line in lines for host in parse_hosts(line.partition("#")[0])]
     except InitError as error:
@@ -18,16 +18,11 @@ def read_balancers(draft: Draft, admin: Path) -> list[Host]:
 
 
 def add_balancers(draft: Draft, admin: Path, hosts: list[Host]) -> None:
-    listed = read_balancers(draft, admin)
+    path, listed = admin / BALANCER_LIST, read_balancers(draft, admin)
     added = "".join(f"{host}\n" for host in dict.fromkeys(hosts) if host not in listed)
-    draft.write(admin / BALANCER_LIST, (_text(draft, admin) + added).encode())
+    draft.write(path, (draft.text(path) + added).encode())
 
 
 def parse_hosts(text: str) -> list[Host]:
     """Parse hosts that are separated by commas or spaces. Raises InitError."""
     return [*map(parse_host, text.replace(",", " ").split())]
-
-
-def _text(draft: Draft, admin: Path) -> str:
-    path = admin / BALANCER_LIST
-    return settings.decode(draft.read(path) or b"", path)

@@ -5,7 +5,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from pyetcd.deployment import InitError, settings
+from pyetcd.deployment import InitError
 from pyetcd.deployment.draft import Draft
 from pyetcd.deployment.layout import CLIENT_LIST, PENDING_GRANTS, PROXY_LIST
 from pyetcd.deployment.machines import check_name
@@ -27,7 +27,7 @@ class ClientList:
     def pending_grants(self) -> dict[str, list[str]]:
         """The prefixes that each listed user has yet to get."""
         with suppress(ValueError, AttributeError):
-            grants = json.loads(self._text(self._grants).strip() or "{}")
+            grants = json.loads(self._draft.text(self._grants).strip() or "{}")
             if all(isinstance(prefixes, list) for prefixes in grants.values()):
                 return {
                     user: [*map(check_prefix, prefixes)]
@@ -47,7 +47,7 @@ class ClientList:
         user, path = ("", self._proxies) if is_proxy else (name, self._clients)
         if name not in self.users:
             self.users[name] = user
-            self._draft.write(path, f"{self._text(path)}{name}\n".encode())
+            self._draft.write(path, f"{self._draft.text(path)}{name}\n".encode())
         elif self.users[name] != user:
             raise InitError(
                 f"there is already a {'client' if is_proxy else 'proxy'} {name}; choose another"
@@ -60,17 +60,14 @@ class ClientList:
         pattern = re.compile(rf"(#.*)|^{word}\n|(?<!\S){word}(?![^\s#])", re.MULTILINE)
         for path in (self._clients, self._proxies):
             if name in self._names(path):
-                self._draft.write(path, pattern.sub(r"\1", self._text(path)).encode())
+                self._draft.write(path, pattern.sub(r"\1", self._draft.text(path)).encode())
 
     def _names(self, path: Path) -> list[str]:
-        lines = self._text(path).split("\n")
+        lines = self._draft.text(path).split("\n")
         try:
             return [check_name(name) for line in lines for name in line.partition("#")[0].split()]
         except InitError as error:
             raise InitError(f"{path}: {error}") from None
-
-    def _text(self, path: Path) -> str:
-        return settings.decode(self._draft.read(path) or b"", path)
 
 
 def check_prefix(prefix: str) -> str:

@@ -186,7 +186,7 @@ def _run(arguments: Sequence[str]) -> None:
             steps = "\n".join(change(cluster))
             if change is not certificate_table:
                 # An old mistake must not prevent a scheduled renewal or a revocation.
-                cluster.check_settings(is_lenient=True)
+                cluster.settings.check(is_lenient=True)
             output = "\n\n".join([steps, *cluster.notes])
         cluster.notes.clear()
         if change is not certificate_table:

@@ -19,7 +19,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
-from pyetcd.deployment import InitError, journal
+from pyetcd.deployment import InitError, journal, settings
 from pyetcd.deployment.layout import (
     GENERATED_SETTINGS,
     GITIGNORE,
@@ -109,6 +109,10 @@ class Draft:
         content = _read(path)
         self._first_read.setdefault(path, content)
         return content
+
+    def text(self, path: Path) -> str:
+        """Return a file's text, or "" if it does not exist. Raises InitError if it is not UTF-8."""
+        return settings.decode(self.read(path) or b"", path)
 
     def require(self, path: Path) -> bytes:
         """Return a file's content. Raises InitError if it does not exist."""

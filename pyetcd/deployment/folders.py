@@ -66,7 +66,7 @@ class ClusterFolder:
         self.notes = self.draft.notes
         sharing.protect_secrets(self.draft, self.admin)
         sharing.ignore_secrets(self.draft, self.admin)
-        self._settings = MemberSettings(self.draft, path, adopts_edits=adopts_edits)
+        self.settings = MemberSettings(self.draft, path, adopts_edits=adopts_edits)
         self.credentials = Credentials(self.draft, self.admin)
         self.client_list = ClientList(self.draft, self.admin)
         members = self._member_folders()
@@ -118,16 +118,7 @@ class ClusterFolder:
 
     @property
     def machines(self) -> list[Machine]:
-        return self._settings.machines
-
-    @property
-    def secrets(self) -> Variables:
-        """The settings that the user has marked as secret."""
-        return self._settings.secrets
-
-    @property
-    def has_adopted_edits(self) -> bool:
-        return self._settings.has_adopted
+        return self.settings.machines
 
     def clients(self) -> list[Path]:
         """Return the folders of all clients except the administrator, even deleted ones."""
@@ -148,13 +139,6 @@ class ClusterFolder:
     def identity(self, machine: Machine) -> bytes:
         """Return the text by which the install script recognizes a member's machine."""
         return f"{machine.name}{CERTIFIED_BY}{self.state.identity}\n".encode()
-
-    def variables(self, machine: Machine) -> Variables:
-        return self._settings.variables(machine)
-
-    def check_settings(self, *, is_lenient: bool = False) -> None:
-        """Raise InitError if a member has an invalid setting."""
-        self._settings.check(is_lenient=is_lenient)
 
     def save(self, outputs: Outputs | None = None) -> None:
         """Write all changes, and let pyetcdctl use the client folders."""
@@ -190,11 +174,11 @@ class ClusterFolder:
         self._set_machines([machine if other == old else other for other in self.machines])
         self.generate([self.path / machine.name] if old == machine else self._member_folders())
         old_url = re.compile(rf"//{re.escape(old.url_host)}(?![\w.-])")
-        for name, text in self.variables(machine).items():
+        for name, text in self.settings.variables(machine).items():
             if old != machine and old_url.search(text):
                 self.draft.note(
                     f"{name} of {machine.name} still has the address {old.host}; change it in"
-                    f" {self._settings.source(machine, name)}."
+                    f" {self.settings.source(machine, name)}."
                 )
         return old
 
@@ -307,8 +291,8 @@ class ClusterFolder:
 
     def adopt(self, machine: Machine, edits: Variables, content: bytes, source: str) -> None:
         """Add the edits and comments of a member's settings, `content`, to its overrides."""
-        self._settings.adopt(machine, edits, content, source)
-        self._settings.accept(edits)
+        self.settings.adopt(machine, edits, content, source)
+        self.settings.accept(edits)
 
     def remember(self, machines: list[Machine]) -> None:
         """Record machines that may have the service, so that it is uninstalled when they leave."""
@@ -337,15 +321,15 @@ class ClusterFolder:
     def _set_machines(self, machines: list[Machine]) -> None:
         check_cluster(machines)
         self.remember(self.machines)
-        self._settings.set_machines(machines)
+        self.settings.set_machines(machines)
 
     # --------------------------------------------------------------------------------- generation
 
     def generate(self, required: Iterable[Path] = ()) -> None:
         """Bring all existing folders up to date, and create new ones and those in `required`."""
         sharing.check_secrets(self.draft, self.admin)
-        self._settings.review()
-        self.credentials.review([*map(self.variables, self.machines)])
+        self.settings.review()
+        self.credentials.review([*map(self.settings.variables, self.machines)])
         folders = {*self.folders(), *required}
         self._update_revocations()
         for folder in (*self._member_folders(), *self.clients()):
@@ -373,7 +357,7 @@ class ClusterFolder:
         credentials.update_lists(holders)
         # An earlier release did not set the variables, and a restart has to wait for a reason.
         if any(crl.entries for crl in credentials.lists.values()):
-            self._settings.require(settings.CRL_VARIABLES, "reject revoked certificates")
+            self.settings.require(settings.CRL_VARIABLES, "reject revoked certificates")
 
     def _generate_client(self, folder: Path, user: str) -> None:
         holder, is_operator = self.holders()[folder], folder not in self.clients()
@@ -389,7 +373,7 @@ class ClusterFolder:
         folder, identity = self.path / machine.name, self.identity(machine)
         self._generate_client(folder, "root")
         self.credentials.generate_member(folder, machine, read_balancers(self.draft, self.admin))
-        self._settings.generate(machine)
+        self.settings.generate(machine)
         path = folder / IDENTITY
         if self.draft.is_edited(path) and self.draft.read(path) != identity:
             raise InitError(

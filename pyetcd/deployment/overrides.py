@@ -52,6 +52,7 @@ class MemberSettings:
 
     @property
     def secrets(self) -> Variables:
+        """The settings that the user has marked as secret."""
         return self._read(self._secrets_file)
 
     def variables(self, machine: Machine) -> Variables:
@@ -91,7 +92,7 @@ class MemberSettings:
         """Count settings as being in use."""
         self.in_use().update(self._fingerprints(variables).values())
 
-    def check(self, *, is_lenient: bool) -> None:
+    def check(self, *, is_lenient: bool = False) -> None:
         """Raise InitError if a member has an invalid setting, and note any warnings."""
         members = {machine: self._with_edits(machine) for machine in self.machines}
         urls = Counter(map(settings.client_url, members.values()))
@@ -132,14 +133,14 @@ class MemberSettings:
                     f" {self._shared_file}, and apply that first."
                 )
         self.machines = machines
-        text = self._text(self._shared_file)
+        text = self._draft.text(self._shared_file)
         self._draft.write(self._shared_file, settings.with_member_list(text, machines))
 
     def require(self, variables: Variables, purpose: str) -> None:
         """Share the variables that are not set yet, and name the members that have other values."""
         shared = self._read(self._shared_file)
         if missing := {name: text for name, text in variables.items() if name not in shared}:
-            text = self._text(self._shared_file)
+            text = self._draft.text(self._shared_file)
             self._draft.write(self._shared_file, settings.with_variables(text, missing))
             self._draft.note(
                 f"Added {' and '.join(missing)} to {self._shared_file}. The members must be"
@@ -158,14 +159,14 @@ class MemberSettings:
         path = self._overrides_file(machine)
         if added := self._new_comments(machine, content, source):
             self.has_adopted = True
-            self._draft.write(path, (self._text(path) + added).encode())
+            self._draft.write(path, (self._draft.text(path) + added).encode())
             self._draft.note(f"The comments in {source} are kept in {path}.")
         if not edits:
             return
         self.has_adopted = True
         self._edited[machine.name].append(source)
         earlier, old = self._read(path), self.variables(machine)
-        self._draft.write(path, settings.with_variables(self._text(path), edits))
+        self._draft.write(path, settings.with_variables(self._draft.text(path), edits))
         self._draft.note(
             f"The edits of {', '.join(edits)} in {source} are kept in {path}."
             + "".join(
@@ -181,7 +182,7 @@ class MemberSettings:
         """Write the settings into a member's folder, without losing any edits there."""
         path, copy = self._generated_files(machine)
         self.in_use()
-        if self._draft.is_edited(copy) and self._text(copy) != self._text(path):
+        if self._draft.is_edited(copy) and self._draft.text(copy) != self._draft.text(path):
             raise InitError(
                 f"{copy} has been edited, but is only a record; make the edit in"
                 f" {self._overrides_file(machine)} instead, and delete this file"
@@ -241,7 +242,7 @@ class MemberSettings:
         return {name: text for name, text in merged.items() if text}
 
     def _new_comments(self, machine: Machine, content: bytes, source: str | Path) -> str:
-        texts = map(self._text, (self._shared_file, self._overrides_file(machine)))
+        texts = map(self._draft.text, (self._shared_file, self._overrides_file(machine)))
         known = settings.comments("".join(texts))
         comments = settings.comments(settings.decode(content, source))
         return "".join(f"{line}\n" for line in comments if line not in known)
@@ -285,6 +286,3 @@ class MemberSettings:
 
     def _read(self, path: Path) -> Variables:
         return settings.parse(self._draft.read(path) or b"", path)
-
-    def _text(self, path: Path) -> str:
-        return settings.decode(self._draft.read(path) or b"", path)

@@ -252,7 +252,7 @@ class Connections:
             for reached, installed in [*found.items()]:
                 if reached.name == machine.name and installed.has_edited_settings:
                     source = f"{SETTINGS_PATH} on {reached.host}"
-                    wanted = self._folder.variables(machine)
+                    wanted = self._folder.settings.variables(machine)
                     try:
                         variables = edits(installed, wanted, source)
                     except InitError as error:

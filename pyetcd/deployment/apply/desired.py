@@ -102,7 +102,7 @@ def read_desired(folder: ClusterFolder) -> list[Desired]:
     release = digest(b"".join(program[name] for name in sorted(program)))[:12] if program else ""
     result = []
     for machine in folder.machines:
-        own, variables = folder.path / machine.name, folder.variables(machine)
+        own, variables = folder.path / machine.name, folder.settings.variables(machine)
         contents = {name: draft.require(own / name) for name in _MEMBER_FILES}
         has_s3 = release and is_s3(settings.value(variables, settings.BACKUP_DIR))
         result.append(
@@ -122,7 +122,7 @@ def check_folder(folder: ClusterFolder, members: list[Desired]) -> None:
         for path in folder.draft.files_in(own):
             if path.name not in _MEMBER_FILES:
                 folder.draft.note(f"{path} is not installed, because pyetcd init did not write it.")
-    folder.check_settings()
+    folder.settings.check()
 
 
 def script_for(folder: ClusterFolder, machine: Machine) -> dict[str, bytes]:

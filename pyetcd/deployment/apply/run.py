@@ -179,7 +179,7 @@ class Run:
         survey = revocation.reconcile(self._folder, self._connections.survey(self._desired))
         self._has_surveyed = True
         self._folder.draft.check_current()
-        self._folder.check_settings()  # The folder now has the edits from the machines.
+        self._folder.settings.check()  # The folder now has the edits from the machines.
         self._desired = survey.desired
         if postpones:
             survey = revocation.postpone(self._folder, survey)
@@ -294,7 +294,7 @@ class Run:
             self._say("\nPlan:\n" + "".join(f"  {step}\n" for step in steps))
         changed = [step.machine for step in steps if step.installs]
         members = [found for found in survey.reachable if found[0].machine in changed]
-        if values := [*changes.describe_values(members, folder.secrets)]:
+        if values := [*changes.describe_values(members, folder.settings.secrets)]:
             self._say("Settings:\n" + "".join(f"  {line}\n" for line in values))
         if survey.unrevoked:
             self._say(
@@ -305,7 +305,7 @@ class Run:
             self._say(f"{warning}\n")
         if not steps and not warning:
             self._say(f"There is nothing to change{' elsewhere' if survey.unreachable else ''}.")
-        self._confirm(bool(steps or warning) or folder.has_adopted_edits)
+        self._confirm(bool(steps or warning) or folder.settings.has_adopted)
         self._accepted |= {(step.machine, step.action) for step in steps}
         folder.draft.check_current()
         folder.remember([desired.machine for desired, _ in survey.reachable])

@@ -4,7 +4,6 @@ A failed request raises OSError, and a malformed URL or response raises ValueErr
 """
 
 import json
-from collections.abc import Iterable
 from email.message import Message
 from functools import cache
 from http import HTTPStatus
@@ -95,37 +94,11 @@ def delete_all(url: str, password: str, first_members: frozenset[str]) -> None:
         for role in client.role_list():
             client.role_delete(role)
         client.delete_prefix("")
-    revoke(url, _leases(url))
-    for alarm in call(url, "maintenance/alarm", action="GET").get("alarms", []):
-        call(url, "maintenance/alarm", **{**alarm, "action": "DEACTIVATE"})
+        for lease in client.lease_list():
+            client.lease_revoke(lease)
+        client.alarm_disarm()
     for key in _keys_of_v2(url):
         _send("DELETE", f"{url}/v2/keys{quote(key)}?recursive=true")
-
-
-def expiring_leases(url: str, seconds: float, password: str = "") -> list[str]:
-    """Return the IDs of the leases that will expire within `seconds` unless they are renewed."""
-    token = _log_in(url, password)
-    found = []
-    for lease in _leases(url, token):
-        answer = call(url, "lease/timetolive", token=token, ID=lease)
-        if int(answer.get("TTL", 0)) <= seconds:
-            found.append(lease)
-    return found
-
-
-def _leases(url: str, token: str = "") -> list[str]:
-    return [lease["ID"] for lease in call(url, "lease/leases", token=token).get("leases", [])]
-
-
-def revoke(url: str, leases: Iterable[str], password: str = "") -> None:
-    """Revoke the leases, ignoring any that no longer exist."""
-    token = _log_in(url, password)
-    for lease in leases:
-        try:
-            call(url, "lease/revoke", token=token, ID=lease)
-        except HTTPError as error:
-            if error.code != 404:
-                raise
 
 
 def _keys_of_v2(url: str) -> list[str]:

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Literal, cast
 
-from pyetcd.testing.taps import TappedCall, tap_stream
+from pyetcd.testing.taps import InterceptedCall, tap_stream
 from pyetcd.v3.transport.call import Call, Methods, UnaryMethod
 
 
@@ -56,7 +56,12 @@ class LeaseHolders:
 
         def grant(request: Any, call: Call) -> None:
             link = link_of(call)
-            grant_lease(request, TappedCall(call, lambda granted: self._record(granted.ID, link)))
+
+            def answer(granted: Any) -> None:
+                self._record(granted.ID, link)
+                call.answer(granted)
+
+            grant_lease(request, InterceptedCall(call, answer))
 
         def on_renewal(request: Any, call: Call) -> None:
             self._record(request.ID, link_of(call))

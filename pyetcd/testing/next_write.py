@@ -10,6 +10,7 @@ from pyetcd.protocol.messages import Message
 from pyetcd.protocol.messages.parts import release_pins
 from pyetcd.protocol.messages.rpc import RequestOp
 from pyetcd.protocol.v3_errors import RESOURCE_EXHAUSTED, TIMED_OUT, V3Error
+from pyetcd.testing.taps import InterceptedCall
 from pyetcd.v3.transport.call import Call, Methods, UnaryMethod
 
 Fault: TypeAlias = Literal["lost", "refused", "late"]
@@ -83,26 +84,16 @@ class NextWrite:
         plan = self.take(request)
         if plan is not None and plan.fault == "refused":
             raise V3Error(RESOURCE_EXHAUSTED, "etcdserver: too many requests")
-        method(request, call if plan is None else _Disturbed(call, plan))
+        method(request, InterceptedCall(call, partial(_disturb, call, plan)) if plan else call)
 
 
-class _Disturbed:
-    """A call whose response is delayed or replaced with a timeout error."""
-
-    def __init__(self, call: Call, plan: Plan) -> None:
-        self._call = call
-        self._plan = plan
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._call, name)
-
-    def answer(self, message: Message) -> None:
-        if self._plan.fault == "lost":
-            release_pins(message)
-            self._call.fail(V3Error(*TIMED_OUT))
-        else:
-            loop = asyncio.get_running_loop()
-            loop.call_later(self._plan.delay_seconds, self._call.answer, message)
+def _disturb(call: Call, plan: Plan, response: Message) -> None:
+    """Delay a response, or replace it with a timeout error."""
+    if plan.fault == "lost":
+        release_pins(response)
+        call.fail(V3Error(*TIMED_OUT))
+    else:
+        asyncio.get_running_loop().call_later(plan.delay_seconds, call.answer, response)
 
 
 def _written(request: Any) -> Iterable[bytes]:

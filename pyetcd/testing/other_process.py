@@ -4,8 +4,8 @@ import sys
 from collections.abc import Callable
 from typing import Final, NoReturn
 from unittest import SkipTest
-from urllib.error import HTTPError
 
+from pyetcd.client.errors import Refused
 from pyetcd.testing import gateway
 from pyetcd.testing.lease_holders import LeaseHolders
 from pyetcd.testing.next_write import NextWrite
@@ -53,19 +53,25 @@ class OtherProcess:
         Clients keep renewing their leases during the sleep. Unless `keep_alive` is true, this
         method then revokes the leases that would have expired without those renewals.
         """
-        try:
-            leases = (
-                [] if keep_alive else gateway.expiring_leases(self.url, seconds, self._password)
-            )
-        except HTTPError as error:
-            raise SkipTest(f"the server does not list its leases: {error}") from None
+        leases = [] if keep_alive else self._expiring_leases(seconds)
         sleep_seconds = seconds + _EXPIRY_SECONDS
         self.announce(
             f"etcd: advance({seconds:g}) sleeps for {sleep_seconds:g} seconds, because the server"
             f" at {self.url} is another process"
         )
         sleep(sleep_seconds)
-        gateway.revoke(self.url, leases, self._password)
+        with gateway.client_of(self.url, self._password) as client:
+            for lease in leases:
+                client.lease_revoke(lease)
+
+    def _expiring_leases(self, seconds: float) -> list[int]:
+        """Return the IDs of the leases that will expire within `seconds` unless renewed."""
+        with gateway.client_of(self.url, self._password) as client:
+            try:
+                found = [client.lease_time_to_live(lease) for lease in client.lease_list()]
+            except Refused as error:
+                raise SkipTest(f"the server does not list its leases: {error}") from None
+        return [lease.id for lease in found if lease and lease.remaining_seconds <= seconds]
 
     def membership(self) -> object:
         return None

@@ -23,7 +23,11 @@ class Reset(NamedTuple):
 class Resetting:
     """The `ApiState` that executes `Reset`."""
 
+    command_version: Final = 1
+    revision: Final = 0
     auth_revision: Final = 0
+    size: Final = 0
+    history_size: Final = 0
     copied_size: Final = 0
     overcounted_size: Final = 0
     pinned_size: Final = 0
@@ -43,22 +47,6 @@ class Resetting:
         paths = [watcher.path for watcher in self._v2.store.watchers]
         keys = [watcher.key.decode(errors="replace") for watcher in self._v3.store.watchers]
         return sorted(paths + keys)
-
-    @property
-    def revision(self) -> int:
-        return 0
-
-    @property
-    def command_version(self) -> int:
-        return 1
-
-    @property
-    def size(self) -> int:
-        return 0
-
-    @property
-    def history_size(self) -> int:
-        return 0
 
     def execute(self, command: Command, now: int, user: str = "") -> None:
         assert isinstance(command, Reset)

@@ -1,4 +1,4 @@
-"""Wrappers that let the fixtures observe v3 API calls without changing them."""
+"""Wrappers that let the fixtures observe v3 requests and intercept their responses."""
 
 from collections.abc import Callable
 from typing import Any, cast
@@ -27,16 +27,12 @@ class _TappedStream:
         self._receiver.on_message(request)
 
 
-class TappedCall:
-    """A call that also passes its response to `observe`."""
+class InterceptedCall:
+    """A call whose response goes to `answer`, which may pass it on to the real call."""
 
-    def __init__(self, call: Call, observe: Callable[[Any], None]) -> None:
+    def __init__(self, call: Call, answer: Callable[[Any], None]) -> None:
         self._call = call
-        self._observe = observe
+        self.answer = answer
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._call, name)
-
-    def answer(self, response: Any) -> None:
-        self._observe(response)
-        self._call.answer(response)

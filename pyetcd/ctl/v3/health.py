@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any, Final
 
 import click
@@ -18,6 +19,7 @@ from pyetcd.ctl.v3.public_pages import ask_members
 _EXIT_CODES: Final = {"healthy": 0, "warning": 1, "critical": 2}
 _UNKNOWN: Final = 3
 _POLL_SECONDS: Final = 0.3
+_WAIT_SECONDS: Final = 300.0
 # The warnings which mean that the cluster cannot count on a member. `--wait` ignores the others,
 # because some of them, such as mixed_versions, last throughout a rolling restart.
 _UNAVAILABLE: Final = frozenset(
@@ -30,10 +32,10 @@ _UNAVAILABLE: Final = frozenset(
 
 @click.command("health", cls=GoCommand)
 @switch("--wait", text="first wait until all members are up and nothing is critical")
-@duration("--wait-timeout", default="5m", text="how long --wait waits; 0s is forever (default: 5m)")
+@duration("--wait-timeout", default=None, text="how long --wait waits; 0s is forever (default: 5m)")
 @arguments("", bad_arguments("health command accepts no arguments"))
 @pass_settings
-def health(settings: Settings, wait: bool, wait_timeout: float) -> None:
+def health(settings: Settings, wait: bool, wait_timeout: float | None) -> None:
     """Check the cluster's health, and suggest a remedy for each problem.
 
     The exit code is 0 if the cluster is healthy, 1 if something needs attention, 2 if there is a
@@ -42,7 +44,12 @@ def health(settings: Settings, wait: bool, wait_timeout: float) -> None:
     """
     if settings.output not in ("simple", "json"):
         raise unsupported(settings.output)
-    verdict = _wait(settings, wait_timeout) if wait else _best_verdict(settings)
+    if wait:
+        verdict = _wait(settings, _WAIT_SECONDS if wait_timeout is None else wait_timeout)
+    elif wait_timeout is not None:
+        raise bad_arguments("--wait-timeout requires --wait")
+    else:
+        verdict = _best_verdict(settings)
     if settings.output == "json":
         show_json(verdict)
     else:
@@ -55,6 +62,8 @@ def health(settings: Settings, wait: bool, wait_timeout: float) -> None:
 
 def _wait(settings: Settings, timeout_seconds: float) -> dict[str, Any]:
     """Return the first verdict without obstacles, or the last one. Prints progress to stderr."""
+    # The report is public. With a user name, every poll would prompt for the password.
+    settings = replace(settings, user="")
     deadline = time.monotonic() + (timeout_seconds or float("inf"))
     printed: list[str] = []
     while time.monotonic() < deadline:

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from pyetcd.ctl import settings
 from pyetcd.ctl.v3 import health
 from tests.pyetcd.client.v2.fake_member import FakeMember, told
 from tests.pyetcd.ctl.commands import Ctl
@@ -78,6 +79,36 @@ async def test_wait_gives_up_with_the_usual_exit_code(
     monkeypatch.setattr(health, "_POLL_SECONDS", 0)
     server.always("GET", "/health/cluster", verdict)
     assert (await ctl("health", "--wait", "--wait-timeout=1ms", "-w", "json")).code == code
+
+
+@pytest.mark.parametrize(
+    "check", ["no_report", "disconnected", "member_behind", "disk_full", "disk_stalled"]
+)
+async def test_wait_without_a_limit_lasts_while_a_member_is_unreliable(
+    server: FakeMember, ctl: Ctl, monkeypatch: pytest.MonkeyPatch, check: str
+) -> None:
+    monkeypatch.setattr(health, "_POLL_SECONDS", 0)
+    server.tell(warning(check))
+    server.tell(HEALTHY)
+    outcome = await ctl("health", "--wait", "--wait-timeout=0s", "-w", "json")
+    assert (outcome.code, outcome.err) == (0, f"waiting: about {check}\n")
+
+
+async def test_wait_names_an_unreachable_endpoint_and_needs_no_password(
+    server: FakeMember, ctl: Ctl, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(health, "_POLL_SECONDS", 0)
+    monkeypatch.setattr(settings, "ask_password", pytest.fail)
+    server.fail("close")
+    server.tell(HEALTHY)
+    outcome = await ctl("--user=root", "health", "--wait", "-w", "json")
+    assert outcome.code == 0
+    assert outcome.err.startswith(f"waiting: {server.url}")
+
+
+async def test_wait_timeout_is_not_silently_ignored(ctl: Ctl) -> None:
+    outcome = await ctl("health", "--wait-timeout=1m")
+    assert (outcome.code, outcome.err) == (128, "Error: --wait-timeout requires --wait\n")
 
 
 async def test_wait_does_not_wait_out_invalid_flags(ctl: Ctl) -> None:

@@ -1,5 +1,8 @@
 """The settings with which `pyetcd start` runs a member. The service tutorial runs such members."""
 
+import stat
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -21,6 +24,13 @@ def test_all_paths_lead_into_the_folder() -> None:
     paths = [Path(text) for text in variables.values() if text.startswith("/")]
     assert all(path.is_relative_to(folder) for path in paths)
     assert [path for path in paths if not path.exists()] == [config.data_dir]
+    assert stat.S_IMODE((folder / "backups").stat().st_mode) == 0o700
+
+
+def test_flags_after_the_folder_reach_the_member() -> None:
+    init("a=127.0.0.1")
+    command = [sys.executable, "-m", "pyetcd", "start", "cluster/a", "--version"]
+    assert "etcd Version" in subprocess.check_output(command, text=True, timeout=30)
 
 
 @pytest.mark.parametrize(

@@ -90,8 +90,9 @@ class Keys:
 
     def select(self, key: bytes, range_end: bytes, limit: int | None = None) -> list[Version]:
         """Return the current versions of the first `limit` keys in a range, in key order."""
-        keys = _irange(self._present, key, range_end)
-        return [*map(self._newest.__getitem__, islice(keys, limit))]
+        newest = self._newest
+        names = self._present.first(key, range_end, len(newest) if limit is None else limit)
+        return [newest[name] for name in names]
 
     def pages(
         self, key: bytes, range_end: bytes, revision: int, kept: Kept | None = None
@@ -110,9 +111,9 @@ class Keys:
         self, key: bytes, range_end: bytes, limit: int, kept: Kept | None = None
     ) -> list[bytes]:
         """Return up to `limit` keys from the start of a range, including deleted keys."""
-        names = [*islice(_irange(self._present, key, range_end), limit)]
+        names = self._present.first(key, range_end, limit)
         present_count = len(names)
-        names += islice(_irange(self._deleted, key, range_end), limit)
+        names += self._deleted.first(key, range_end, limit)
         if kept is None or not kept.size:
             return names if len(names) == present_count else sorted(names)[:limit]
         names += islice(kept.names(key, range_end), limit)
@@ -147,7 +148,8 @@ class Keys:
 
     def names(self, key: bytes, range_end: bytes, *, deleted: bool = False) -> Iterator[bytes]:
         """Iterate over the live or deleted keys of a range. A write invalidates the iterator."""
-        return _irange(self._deleted if deleted else self._present, key, range_end)
+        keys = self._deleted if deleted else self._present
+        return iter(keys.irange(key, None if range_end == b"\0" else range_end, (True, False)))
 
     def versions(self) -> Iterable[Version]:
         """Return the newest version of each key, deletions included."""
@@ -246,9 +248,3 @@ def _sort(keys: list[bytes], result: SortedKeys) -> Steps[None]:
         for start in range(0, len(group), _GROUP):
             result.add_neighbours(group[start : start + _GROUP])
         yield
-
-
-def _irange(keys: SortedKeys, key: bytes, range_end: bytes) -> Iterator[bytes]:
-    if range_end == b"\0":
-        return iter(keys.irange(key))
-    return iter(keys.irange(key, range_end, (True, False)))

@@ -1,4 +1,4 @@
-"""A sorted list with bulk insertion and removal of adjacent keys.
+"""A sorted list with bulk reading, insertion and removal of adjacent keys.
 
 Do not compile this module, because a compiled class cannot extend `SortedList`.
 """
@@ -18,6 +18,21 @@ class SortedKeys(SortedList):  # type: ignore[misc]
     `SortedList` stores its items in the sublists `_lists`, and the last item of each in `_maxes`.
     If `_index` is cleared, it is rebuilt on demand.
     """
+
+    def first(self, key: bytes, range_end: bytes, limit: int) -> list[bytes]:
+        """Return up to `limit` keys from the start of a range.
+
+        Slicing is faster than iterating, because the processor fetches many keys at once.
+        """
+        found: list[bytes] = []
+        for at in range(bisect_left(self._maxes, key), len(self._lists)):
+            part = self._lists[at]
+            start = bisect_left(part, key)
+            end = len(part) if range_end == b"\0" else bisect_left(part, range_end)
+            found += part[start : min(end, start + limit - len(found))]
+            if end < len(part) or len(found) == limit:
+                break
+        return found
 
     def remove_all(self, items: list[bytes]) -> None:
         """Remove the given items, which must be sorted but need not be adjacent."""

@@ -39,6 +39,8 @@ class _LargeResponse:
     def __init__(self) -> None:
         # How many bytes of its current message are still to be written
         self.missing_bytes = 0
+        # The memory charged for pieces that are encoded before their message can begin
+        self.reserved_bytes = 0
         self.deferred: list[bytes] = []
         self.deferred_bytes = 0
 
@@ -170,6 +172,12 @@ class Outbox:
         if self.state == OPEN:
             assert self._large is None, "two large responses at once"
             self._large = _LargeResponse()
+
+    def reserve(self, size: int) -> None:
+        """Set the memory that is charged for unwritten pieces of the large response."""
+        if (large := self._large) is not None:
+            change, large.reserved_bytes = size - large.reserved_bytes, size
+            self.account.add_collected(change)
 
     def begin_message(self, size: int) -> None:
         """Announce the size of the next message of the large response."""
@@ -310,7 +318,7 @@ class Outbox:
     def _take_large(self) -> _LargeResponse | None:
         large, self._large = self._large, None
         if large is not None:
-            self.account.add_collected(-large.deferred_bytes)
+            self.account.add_collected(-large.deferred_bytes - large.reserved_bytes)
         return large
 
     def _close(self, state: int) -> None:

@@ -101,19 +101,31 @@ def messages_in(response: Message) -> Iterable[Message | None]:
     return [response]
 
 
-def measure(message: Message) -> Generator[None, None, int]:
-    """Return the size of the binary form, yielding wherever the caller may pause."""
-    if not isinstance(message, Parts):
-        return message.encoded_size()
+def measure(message: Message, pieces: list[bytes], limit: int) -> Generator[None, None, int]:
+    """Return the size of the binary form, yielding wherever the caller may pause.
+
+    If the size is at most `limit`, the binary form is appended to `pieces`, which saves a second
+    pass. Otherwise, `pieces` is empty afterwards.
+    """
     size = 0
-    for part in message.draw():
+    for part in message.draw() if isinstance(message, Parts) else [message]:
         if part is None:
             yield None
         elif isinstance(part, Outer):
-            part.content_size = yield from measure(part.content)
-            size += len(part.head(part.content_size)) + part.content_size
+            start = len(pieces)
+            part.content_size = yield from measure(part.content, pieces, limit - size)
+            head = part.head(part.content_size)
+            pieces.insert(start, head)
+            size += len(head) + part.content_size
+        elif size < limit:
+            fields: list[bytes] = []
+            size += part.write(fields)
+            if size <= limit:
+                pieces.append(b"".join(fields))
         else:
             size += part.encoded_size()
+    if size > limit:
+        pieces.clear()
     return size
 
 

@@ -3,9 +3,9 @@
     server = GrpcServer({"KV.Put": put, "Watch.Watch": watch}, Scheduler(call_later, clock))
     listener = Listener(handler, clock=time.time, open_stream=server.open)
 
-Each message has a five-byte prefix: a compression flag, followed by the message size. A large
-response is therefore read from the store twice. Keeping the encoded message instead would cost its
-full size for each reader.
+Each message has a five-byte prefix: a compression flag, followed by the message size. A response
+that exceeds STEP_BYTES or its client's window is therefore read from the store twice. Keeping the
+encoded message instead would cost its full size for each reader.
 """
 
 import zlib
@@ -45,7 +45,7 @@ from pyetcd.v3.transport.call import (
 )
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
-from pyetcd.v3.transport.pacing import send_paced, write_paced
+from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 
 # The limit on callbacks that `Call.remind` keeps per connection. This is enough because each auth
 # token needs only one callback, and most connections use a single token.
@@ -218,7 +218,11 @@ class GrpcCall(Http2Stream):
             if message is None:
                 yield None
                 continue
-            size = yield from measure(message)
+            pieces: list[bytes] = []
+            limit = min(STEP_BYTES, self.window_bytes())
+            self.reserve(limit)
+            size = yield from measure(message, pieces, limit)
+            self.reserve(0)
             if size > _MAX_RESPONSE_BYTES:
                 text = f"grpc: trying to send message larger than max ({size} vs. 4 GiB)"
                 _stop(self, V3Error(RESOURCE_EXHAUSTED, text))
@@ -229,8 +233,9 @@ class GrpcCall(Http2Stream):
             self._counts.sent += 1
             self._counts.add_sent_bytes(self, self._request, size)
             self.begin_message(PREFIX_BYTES + size)
-            self.write_pieces([size.to_bytes(PREFIX_BYTES, "big")])
-            yield from write_paced(self, binary_pieces(message), self.write_pieces)
+            self.write_pieces([size.to_bytes(PREFIX_BYTES, "big"), *pieces])
+            if size > limit:
+                yield from write_paced(self, binary_pieces(message), self.write_pieces)
             if message is not response:
                 yield self
 

@@ -70,7 +70,7 @@ class FakeServices:
             raise RuntimeError("a bug")
         if request.key == b"large":
             kvs = [RangeResponse(kvs=[KeyValue(b"%d" % number)]) for number in range(3)]
-            call.answer(Parts("kvs", lambda: [None, RangeResponse(count=3), None, *kvs]))
+            call.answer(Parts("kvs", lambda: [None, RangeResponse(count=3), *[None] * 3, *kvs]))
             return
         if request.key == b"later":
             self.pending.append(call)

@@ -401,7 +401,7 @@ def test_transaction_response_with_many_nested_results_is_sent_in_chunks():
     encoded, text = response.encode(), response.to_json()
     large = divided(response, PAGE_BYTES)
     assert isinstance(large, Parts)
-    assert finish(measure(large)) == len(encoded)
+    assert finish(measure(large, [], 0)) == len(encoded)
     parts = [*binary_pieces(large)]
     assert b"".join(parts) == encoded
     assert max(map(len, parts)) < len(encoded) / 6

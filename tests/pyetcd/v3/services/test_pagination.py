@@ -102,8 +102,12 @@ def test_pieces_add_up_to_the_measured_message(versions, is_nested) -> None:
         response = TxnResponse(succeeded=True, responses=[ResponseOp(response_txn=response)])
     whole, text = response.decode(response.encode()), response.to_json()
     large = divided(response, 0)
-    size = finish(measure(large))
+    size = finish(measure(large, [], 0))
     pieces = [*binary_pieces(large)]
+    for limit in (size // 2, size - 1, size):
+        kept: list[bytes] = []
+        assert finish(measure(large, kept, limit)) == size
+        assert b"".join(kept) == (b"".join(pieces) if limit == size else b"")
     assert size == sum(map(len, pieces))
     assert response.decode(b"".join(pieces)) == whole
     assert max(map(len, pieces)) <= 2 * PIECE_BYTES

@@ -799,6 +799,48 @@ def test_streams_above_the_budget_get_the_etcd_error(name: str, part: str) -> No
     assert budget.used == CONNECTION_BYTES
 
 
+def count_passes(connection: OneConnection, call: Any, timers: Timers, size: int) -> int:
+    """Send a message with two values of this size, and return how often it was read."""
+    parts, passes = [event(1, size), None, event(2, size)], []
+    call.send_large(Parts("events", lambda: passes.append(parts) or parts), lambda: None)
+    open_windows(connection, timers)
+    data = b"".join(frame.payload for frame in connection.frames() if frame.kind == f.DATA)
+    assert data.endswith(prefixed(WatchResponse(events=parts[0].events + parts[2].events)))
+    return len(passes)
+
+
+@pytest.mark.parametrize(("size", "passes"), [(32_000, 1), (33_000, 2)])
+def test_large_message_is_read_once_if_it_fits_the_window(size: int, passes: int) -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    assert count_passes(connection, call, timers, size) == passes
+
+
+def test_large_message_is_not_encoded_ahead_while_memory_is_short() -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    budget = connection.connections.budget
+    ample, budget.limit = budget.limit, 1_000_000
+    assert count_passes(connection, call, timers, 10) == 2
+    budget.limit = ample
+    assert count_passes(connection, call, timers, 10) == 1
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_pieces_that_are_encoded_ahead_are_charged(is_cancelled: bool) -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    connection.receive(f.frame(f.SETTINGS, 0, f.CONNECTION, b"\0\4" + f.number(1 << 20)))
+    budget = connection.connections.budget
+    timers.run()
+    call.send_large(Parts("events", lambda: [event(1, 250_000), None, event(2, 10)]), call.end)
+    assert (call.queued_bytes, budget.unsent > 250_000) == (0, True)
+    if is_cancelled:
+        connection.receive(f.frame(f.RST_STREAM, 0, f.number(1), f.number(8)))
+    open_windows(connection, timers)
+    assert budget.used == CONNECTION_BYTES
+
+
 def test_response_can_be_larger_than_the_budget() -> None:
     timers = Timers()
     connection, call = open_watch(timers)

@@ -18,6 +18,7 @@ RELEASES: Final = {
     "1.2.0": "1a7bd69e",
     "1.3.0": "05b5c7e1",
     "1.4.0": "546e0eb5",
+    "1.5.0": "f2b23383",
 }
 # The latest release, to which a cluster that runs these sources must be able to roll back
 PREVIOUS: Final = list(RELEASES)[-1]

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from scripts.harness.releases import ROOT
+from scripts.harness.releases import PREVIOUS, RELEASES, ROOT
 
 CACHE: Final = ROOT / "build" / "machines"
 SYSTEM: Final = CACHE / "system"
@@ -17,8 +17,7 @@ KEY: Final = CACHE / "key"
 # Directories for `pyetcd apply --source`
 OLD_WHEELS: Final = CACHE / "old-wheels"
 NEW_WHEELS: Final = CACHE / "new-wheels"
-# Release 1.5
-OLD_COMMIT: Final = "f2b23383"
+OLD_COMMIT: Final = RELEASES[PREVIOUS]
 PYTHON_VERSION: Final = (3, 11)
 
 _SUITE: Final = "bookworm"

@@ -23,11 +23,9 @@ pytestmark = [
     pytest.mark.skipif(OTHER_SERVER, reason="data of pyetcd"),
 ]
 
-COMMITS = {"1.5.0": "f2b23383"} | RELEASES
-
 
 def environment_of(release: str) -> dict[str, str]:
-    if (sources := extract(COMMITS[release])) is None:
+    if (sources := extract(RELEASES[release])) is None:
         pytest.skip(f"git does not have release {release}")
     return {"PYTHONPATH": str(sources)}
 

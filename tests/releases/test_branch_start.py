@@ -1,4 +1,4 @@
-"""Releases up to 1.4 cannot apply `RaiseRevisions`, but work in restored and forced clusters."""
+"""Earlier releases work in restored and forced clusters, even if they lack `RaiseRevisions`."""
 
 import shutil
 from pathlib import Path
@@ -8,6 +8,7 @@ import pytest
 from pyetcd.ctl.main import run
 from scripts.harness.processes import COMMAND, OTHER_SERVER, Cluster, Member
 from scripts.harness.releases import RELEASES, extract, interpreter
+from tests.releases.selection import case
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(OTHER_SERVER, reason="data of pyetcd")]
 
@@ -19,15 +20,11 @@ def index_of_write(member: Member) -> int:
 
 
 @pytest.mark.timeout(180)
-@pytest.mark.parametrize(
-    ("commit", "knows_floor"),
-    [(RELEASES["1.3.0"], False), (RELEASES["1.4.0"], True)],
-    ids=["1.3", "1.4"],
-)
+@pytest.mark.parametrize("release", [case(name, name) for name in ("1.3.0", "1.4.0", "1.5.0")])
 def test_older_release_joins_and_takes_over_restored_and_forced_clusters(
-    tmp_path: Path, commit: str, knows_floor: bool
+    tmp_path: Path, release: str
 ) -> None:
-    sources = extract(commit)
+    sources = extract(RELEASES[release])
     if sources is None:
         pytest.skip("git does not have that release")
     old = [*interpreter(sources), "-m", "pyetcd"]
@@ -64,7 +61,7 @@ def test_older_release_joins_and_takes_over_restored_and_forced_clusters(
         start(COMMAND, first)
         first.wait_serving()
         start(COMMAND, second)
-        assert (write_everywhere() > ABOVE_THE_CLOCK_OF_2026) == knows_floor
+        assert (write_everywhere() > ABOVE_THE_CLOCK_OF_2026) == (release != "1.3.0")
 
         # One that starts later receives a snapshot, and the others can roll back at once.
         restore()

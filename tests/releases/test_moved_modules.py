@@ -14,7 +14,7 @@ import pytest
 from scripts.harness.releases import RELEASES, extract
 
 # The commits of the releases whose import paths are kept. The logger names are those of the last.
-COMMITS = (RELEASES["1.4.0"], "f2b23383")
+COMMITS = (RELEASES["1.4.0"], RELEASES["1.5.0"])
 LEFT_OUT = re.compile(r"pyetcd\.sim\b|.*\.__main__|.*hook-")
 # Prints the errors of the imports, the modules that lack all their former definitions, the files
 # that were loaded twice, and the loggers.

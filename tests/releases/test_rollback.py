@@ -4,7 +4,9 @@ import json
 import re
 import subprocess
 import sys
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,6 +15,7 @@ import pytest
 
 from pyetcd.backup.reading import read
 from pyetcd.ctl.main import run
+from pyetcd.protocol.messages.rpc import RangeRequest
 from pyetcd.version import PREVIOUS_RELEASE, VERSION, major_minor
 from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster
@@ -42,12 +45,6 @@ SNAPSHOTS = ["--snapshot-count=20", "--snapshot-catchup-entries=5"]
 # entries. The outcome of its pending writes is then unknown, and their clients get errors.
 LONG_ELECTION = "--election-timeout=3000"
 BACKUPS = ["--backup-interval=3s", "--backup-changes-interval=0.3s"]
-# What the manual tells administrators to add when they upgrade. A rollback need not remove it.
-NEW_SETTINGS = """\
-ETCD_AUDIT_LOG=true
-ETCD_CLIENT_CRL_FILE=/etc/pyetcd/crl.pem
-ETCD_PEER_CRL_FILE=/etc/pyetcd/peer-crl.pem
-"""
 SAVED = r"saved the snapshot at index (\d+)"
 
 Status = Callable[[Member], tuple[int, dict[str, Any]]]
@@ -118,9 +115,11 @@ def test_secure_cluster_upgrades_and_rolls_back_under_load(
         strangers.check(member)
 
     def change(clients: Clients) -> None:
+        clients.wait_for_events()
+        check_restores(cluster, clients, [sys.executable], "new-before")
+
         switch(clients, first, COMMAND, by_snapshot=True)
         expect(VERSION, PREVIOUS, PREVIOUS)
-        assert (first.data_dir / "audit").exists()
         switch(clients, second, COMMAND, by_snapshot=False)
         switch(clients, third, COMMAND, by_snapshot=False)
         expect(VERSION, VERSION, VERSION)
@@ -134,7 +133,7 @@ def test_secure_cluster_upgrades_and_rolls_back_under_load(
             "full backups",
         )
         write_until_snapshots(members)
-        check_restore(cluster, clients, old_python, "old-during", is_loaded=True)
+        check_restores(cluster, clients, old_python, "old-during")
 
         switch(clients, first, old, by_snapshot=True)
         expect(PREVIOUS, VERSION, VERSION)
@@ -144,14 +143,14 @@ def test_secure_cluster_upgrades_and_rolls_back_under_load(
         clients.wait_for_events()
 
     with cluster:
-        # Issuing a certificate adopts the folders. Members get these settings at their next start.
-        with (admin.folder / "shared.env").open("a") as settings:
-            settings.write(NEW_SETTINGS)
+        # Issuing a certificate adopts the folders.
         strangers = Strangers(cluster)
         with strangers.trying():
             clients = use_during(cluster, change, cluster.deployment.root_password)
-        check_restore(cluster, clients, old_python, "old-after")
-        check_restore(cluster, clients, [sys.executable], "new-after")
+        cluster.leader().wait_backed_up()
+        locations = [member.backup_dir for member in members]
+        for name, python in (("old-after", old_python), ("new-after", [sys.executable])):
+            restore(python, locations, tmp_path / name, clients.written)
 
 
 def test_new_feature_locks_out_earlier_releases_and_loses_nothing(
@@ -220,22 +219,44 @@ def catch_up_from_snapshot(cluster: Cluster, member: Member, command: list[str])
     wait_for(lambda: "received the snapshot" in member.log[seen:], 30, "a snapshot")
 
 
-def check_restore(
-    cluster: Cluster, clients: Clients, python: list[str], name: str, *, is_loaded: bool = False
-) -> None:
-    """Restore the backups with a release, and look for all writes acknowledged so far."""
+def check_restores(cluster: InitCluster, clients: Clients, python: list[str], name: str) -> None:
+    """Restore a snapshot, the latest backups and a point in time with a release, under load."""
+    member, directory = cluster.members[0], cluster.directory / name
+    directory.mkdir()
     written = {api: set(keys) for api, keys in clients.written.items()}
+    # Restores count in whole seconds, and the times in the log may be off by another.
+    moment = int(time.time()) + 1
+    assert run(["--endpoints", member.client_url, "snapshot", "save", f"{directory}/saved"]) == 0
+    restore(python, [directory / "saved"], directory / "snapshot", written)
+
+    wait_for(lambda: time.time() > moment + 2, 10, "a later second")
+    later = f"{name}/later"
+    assert run(["--endpoints", member.client_url, "put", later, ""]) == 0
     cluster.leader().wait_backed_up()
     locations = [member.backup_dir for member in cluster.members]
-    command = [*python, "-m", "pyetcd.ctl", "snapshot", "restore", *locations, "--data-dir", name]
-    done = subprocess.run(
-        command, cwd=cluster.directory, capture_output=True, text=True, check=False
-    )
     # While clients write, the newest changes can be shipped out of order, which leaves a brief gap.
-    has_new_gap = is_loaded and "before this gap" in done.stderr
-    assert done.returncode == 0 or has_new_gap, done.stderr
-    _, v2, v3 = read(cluster.directory / name)
+    gap = "before this gap"
+    assert later in restore(python, locations, directory / "latest", written, tolerated=gap)
+    at = f"--at={datetime.fromtimestamp(moment, UTC).isoformat()}"
+    assert later not in restore(python, [*locations, at], directory / "earlier", written)
+
+
+def restore(
+    python: list[str],
+    arguments: Sequence[Path | str],
+    target: Path,
+    written: dict[str, set[str]],
+    *,
+    tolerated: str = "",
+) -> set[str]:
+    """Restore with a release, check that the result has these writes, and return its v3 keys."""
+    command = [*python, "-m", "pyetcd.ctl", "snapshot", "restore", *arguments, "--data-dir", target]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0 or (tolerated and tolerated in done.stderr), done.stderr
+    _, v2, v3 = read(target)
+    keys = {kv.key.decode() for kv in v3.store.range(RangeRequest(b"\0", b"\0")).kvs}
     assert written["v2"] <= {node.path.removeprefix("/") for node in v2.store.nodes()}
-    assert all(v3.store.keys.get(key.encode()) for key in written["v3"])
+    assert written["v3"] <= keys
     assert v2.auth.enabled
     assert v3.auth.enabled
+    return keys

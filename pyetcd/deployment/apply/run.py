@@ -1,6 +1,6 @@
 """One run of `pyetcd apply`: surveys the machines, shows a plan, asks, and acts."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -194,16 +194,21 @@ class Run:
         if self._folder.state.is_restoring:
             raise InitError("a restore was interrupted; repeat it with --restore")
         # Two runs can then never work on the same cluster through different machines.
-        machines = self._folder.machines
-        if 2 * sum(machine in self._connections.remotes for machine in machines) <= len(machines):
-            self._connections.require_all("nothing was changed")
+        self._require_majority(self._connections.remotes, "nothing was changed")
         try:
+            # A machine that cannot be changed counts as one that is off, except for revocations.
+            self._require_majority(survey.installed, "the folder was not applied")
             steps = make_plan(survey, allow_downtime=self._options.allow_downtime)
             self._check_links(survey, steps)
         except InitError as error:
             self._only_revoke(survey, error)
             raise
         return steps
+
+    def _require_majority(self, usable: Container[Machine], consequence: str) -> None:
+        machines = self._folder.machines
+        if 2 * sum(machine in usable for machine in machines) <= len(machines):
+            self._connections.require_all(consequence)
 
     def _check_links(self, survey: Survey, steps: list[Step]) -> None:
         newcomers = [

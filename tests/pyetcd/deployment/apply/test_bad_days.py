@@ -216,6 +216,22 @@ def test_a_program_that_no_machine_can_build_changes_nothing(lab: Lab) -> None:
     assert not any(event.startswith("activate") for event in result.events)
 
 
+@pytest.mark.parametrize("faulty", [(2,), (2, 3)])
+def test_no_member_is_removed_while_those_that_remain_cannot_be_changed(
+    lab: Lab, faulty: tuple[int, ...]
+) -> None:
+    lab.deploy()
+    lab.init("remove node1")
+    for number in faulty:
+        lab.world.host(number).failing_steps = FULL_DISK
+    assert "cannot change node2" in lab.fail().output
+    assert len(lab.world.quorum()) == 3
+    for number in faulty:
+        lab.world.host(number).failing_steps = ()
+    lab.apply()
+    assert len(lab.world.quorum()) == 2
+
+
 def test_a_member_moves_off_a_full_disk(lab: Lab) -> None:
     lab.deploy()
     lab.world.host(2).failing_steps = FULL_DISK

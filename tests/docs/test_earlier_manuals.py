@@ -30,6 +30,11 @@ PAGES = (
     "raft-library.md",
     "testing.md",
 )
+# The pages that run in place of one, because they all use the cluster that the first one starts
+CONTINUED = {
+    ("1.5.0", "python-client.md"): ("python-client.md", "python-connections.md", "locks.md"),
+    ("1.5.0", "locks.md"): (),
+}
 # Old and new output: the changes that the changelog lists for scripts, and version numbers.
 DOCUMENTED = {
     "2 PUT hello\n3 PUT goodbye\n4 DELETE\n5 PUT goodbye\n": (
@@ -47,6 +52,18 @@ def show(commit: str, path: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
+def on_local_cluster(page: str) -> str:
+    """Adapt a page of release 1.5, as that release's own tests did."""
+    # Without make, because it could install into the checkout's environment.
+    page = page.replace("\nmake run\n", f"\npython {ROOT / 'scripts' / 'local_cluster.py'}\n")
+    # The command that finds a lock's holder needs one.
+    holder = 'import os, pyetcd.client\nwith pyetcd.client.Client().lock("reports"): os.system'
+    page = re.sub(
+        r"\n(pyetcdctl get --prefix reports/.*)", rf"""\npython -c '{holder}("\1")'""", page
+    )
+    return re.sub(r"(?ms)^## Connect to a secure cluster\n.*?(?=^## )", "", page)
+
+
 def examples(page: str) -> set[str]:
     return {block.text for block in blocks(page)}
 
@@ -58,7 +75,8 @@ def find_pages() -> dict[str, str]:
     found = {}
     for release, commit in reversed(RELEASES.items()):
         for name in PAGES:
-            page = show(commit, f"docs/{name}")
+            parts = CONTINUED.get((release, name), (name,))
+            page = "".join(show(commit, f"docs/{part}") for part in parts)
             if not examples(page) <= known:
                 found[f"{release}:{name}"] = page
                 known |= examples(page)
@@ -75,6 +93,8 @@ def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path
     page = re.sub(r"^(pip install|pytest) .*$", "true", EARLIER[place], flags=re.MULTILINE)
     for old, new in DOCUMENTED.items():
         page = page.replace(old, new)
+    if release == "1.5.0":
+        page = on_local_cluster(page)
     code = [block.text for block in blocks(page) if block.language == "python"]
     if name == "testing.md":
         # Later examples of the first release rely on the imports of earlier ones.

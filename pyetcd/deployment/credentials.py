@@ -16,8 +16,10 @@ from pyetcd.deployment.authority import (
     SERVER,
     KeyPair,
     first_certificate,
+    issuer_id,
     parse_certificates,
     serial_of,
+    trusts,
 )
 from pyetcd.deployment.draft import Draft, Record, digest
 from pyetcd.deployment.layout import CERTIFICATES, CRL, PEER_CRL, SHARED_SETTINGS, key_file
@@ -97,7 +99,8 @@ class Credentials:
         """Record the certificates in the holders' folders that were issued without a record."""
         for folder, holder in holders.items():
             for path, certificate in self._certificates_in(folder):
-                if not self._is_supplied(path) and not self.ledger.knows(certificate):
+                is_new = not self._is_supplied(path) and not self.ledger.knows(certificate)
+                if is_new and not self._predates_rotation(path, holder, certificate):
                     self.ledger.add(holder, path.name, certificate)
                     self.record_gap()
 
@@ -135,6 +138,14 @@ class Credentials:
         for name in CERTIFICATES:
             if certificate := first_certificate(self._draft.read(folder / name)):
                 yield folder / name, certificate
+
+    def _predates_rotation(self, path: Path, holder: str, certificate: x509.Certificate) -> bool:
+        """Return whether another copy has dropped this certificate's CA, and issued a successor."""
+        latest = self.ledger.latest(holder, path.name)
+        ca = self.lists[CERTIFICATES[path.name]].authority
+        if latest is None or latest.issuer == issuer_id(certificate).hex():
+            return False
+        return not trusts(ca.bundle, self._draft.require(path))
 
     def _is_supplied(self, path: Path) -> bool:
         return self._draft.is_edited(path) or self._draft.is_edited(key_file(path))
@@ -240,7 +251,8 @@ class Credentials:
                             f"Warning: {path} is edited, and does not name {host}; {_REMEDY}."
                         )
                 return
-            if not pair.is_trusted_by(ca.trusted):
+            is_stale = self._predates_rotation(path, holder, pair.certificate)
+            if not is_stale and not pair.is_trusted_by(ca.trusted):
                 draft.note(
                     f"The CA in {ca.bundle_file} has been replaced, so new certificates are issued."
                     " If the cluster is already running, it will reject them; in that case, restore"

@@ -65,6 +65,23 @@ def test_a_colleagues_change_stays(lab: Lab, change: str, has_records: bool) -> 
     lab.check_converged()
 
 
+def test_certificates_from_before_a_colleagues_rotation_cause_no_warning(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("client app")
+    own = {path: path.read_bytes() for path in ADMIN.glob("client*.pem")}
+    with as_colleague():
+        lab.init("rotate")
+        lab.apply()
+        lab.apply("--finish-rotation")
+    for path, content in own.items():  # Git ignores them.
+        path.write_bytes(content)
+    result = lab.apply()
+    assert "has been replaced" not in result.output
+    assert result.events == []
+    assert "Only a CA rotation" not in lab.init("list")
+    lab.check_converged()
+
+
 def test_a_colleague_needs_no_new_certificates(lab: Lab) -> None:
     lab.deploy()
     state = json.loads((ADMIN / "state.json").read_text())

@@ -257,6 +257,7 @@ def _first_step(cluster: ClusterFolder) -> Iterator[str]:
         yield "\nNext, start each member in a terminal of its own:\n"
         for machine in cluster.machines:
             yield _start(cluster, machine)
+        yield f"\nThen check the cluster:\n\n  {_ctl(cluster)} health --wait"
     else:
         yield "\nNext, install the members over SSH. CLONE is a clone of pyetcd's repository:\n"
         yield f"  {_apply(cluster)} --source CLONE"
@@ -470,7 +471,7 @@ def _peer_urls(machine: Machine) -> str:
 
 def _ctl(cluster: ClusterFolder) -> str:
     """Return a command that reaches this cluster from the current directory."""
-    if cluster.admin.samefile(os.curdir):
+    if cluster.admin.resolve() == Path.cwd():
         return "pyetcdctl"
     return f"{client_folder.VARIABLE}={_quote(cluster.admin)} pyetcdctl"
 

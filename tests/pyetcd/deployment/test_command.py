@@ -313,7 +313,14 @@ def test_output_says_what_remains_to_be_done(command: str, advice: str) -> None:
     ("members", "commands"),
     [
         ("a=10.0.0.1", ["pyetcd apply --source CLONE"]),
-        ("a=127.0.0.1 b=::1", ["pyetcd start cluster/a", "pyetcd start cluster/b"]),
+        (
+            "a=127.0.0.1 b=::1",
+            [
+                "pyetcd start cluster/a",
+                "pyetcd start cluster/b",
+                "PYETCDCTL_DIR=cluster/admin pyetcdctl health --wait",
+            ],
+        ),
     ],
 )
 def test_only_the_next_step_is_printed(members: str, commands: list[str]) -> None:

@@ -275,6 +275,7 @@ def _add(cluster: ClusterFolder, machine: Machine, by_hand: bool) -> Iterator[st
     yield f"\nTo add it to the cluster, run `{_apply(cluster)}`."
     if not by_hand:
         return
+    cluster.remember([machine])
     yield "\nTo do that by hand instead, register and install the member. It starts voting once it"
     yield "has caught up. Ignore the settings that `member add` prints:\n"
     yield register

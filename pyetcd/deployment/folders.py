@@ -320,7 +320,7 @@ class ClusterFolder:
 
     def _set_machines(self, machines: list[Machine]) -> None:
         check_cluster(machines)
-        self.remember(self.machines)
+        self.remember([machine for machine in self.machines if machine not in machines])
         self.settings.set_machines(machines)
 
     # --------------------------------------------------------------------------------- generation

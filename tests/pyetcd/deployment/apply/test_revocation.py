@@ -150,3 +150,24 @@ def test_a_peer_certificate_that_a_revert_may_bring_back_is_not_revoked_yet(lab:
     assert "revert restart node1" in lab.fail().events
     lab.wait()
     assert len(lab.world.quorum()) == 3
+
+
+def test_machines_that_never_had_keys_are_not_said_to_have_lost_them(lab: Lab) -> None:
+    lab.deploy()
+    lab.erase(*range(1, 7))
+    lab.power_off(1, 2, 3)
+    for number in (1, 2, 3):
+        lab.init(f"move node{number}=10.0.0.{number + 3}")
+    Path("copy").write_text("a backup")
+    assert "does not have the keys" not in lab.apply("--restore copy").output
+    lab.check_converged()
+
+
+def test_a_machine_that_may_have_been_installed_by_hand_may_have_lost_its_keys(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("add node4=10.0.0.4 --by-hand")
+    peer = Path("cluster/node4/peer.pem").read_bytes()
+    lab.erase(1, 2, 3)
+    Path("copy").write_text("a backup")
+    lab.apply("--restore copy")
+    assert admitting(lab, peer, "PEER") == []

@@ -112,6 +112,7 @@ class _Point(NamedTuple):
     term: int
     revision: int
     v2_index: int
+    v2_auth_revision: int
 
 
 def _read_fork(branches: Branches, history: History, fork: Ancestry) -> _Point | None:
@@ -119,16 +120,19 @@ def _read_fork(branches: Branches, history: History, fork: Ancestry) -> _Point |
     if history[0].index > fork.raft_index:
         return None
     last, v2, v3, _ = replay_to(branches, history, fork.raft_index)
-    return _Point(last.index, last.term, v3.store.revision, v2.store.index)
+    return _Point(last.index, last.term, v3.store.revision, v2.store.index, v2.auth.revision)
 
 
 def _writes_after(shared: _Point, state: State) -> Writes:
     store, first = state.v3.store, shared.revision + 1
     found = store.range(RangeRequest(b"\0", b"\0", keys_only=True, min_mod_revision=first)).kvs
+    # The v2 index also advances, without an event, for changes of members, versions and users.
+    v2 = state.v2
+    hidden = sum(event is None for event in v2.store.history(shared.v2_index + 1))
     return Writes(
         range(first, store.revision + 1),
         state.v3.revision_times.time_of(first),
         len(found),
         [version.key for version in found[:_EXAMPLE_KEYS]],
-        state.v2.store.index - shared.v2_index,
+        v2.store.index - shared.v2_index - hidden + v2.auth.revision - shared.v2_auth_revision,
     )

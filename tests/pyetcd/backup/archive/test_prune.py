@@ -20,7 +20,7 @@ from pyetcd.backup.archive.markers import Marker, Stop, list_markers
 from pyetcd.backup.archive.replay import Goal
 from pyetcd.backup.errors import BackupError
 from pyetcd.protocol.messages.rpc import PutRequest
-from pyetcd.v2.commands import Set
+from pyetcd.v2.commands import CreateRole, Set
 from tests.pyetcd.backup.archive.branching import (
     files_of,
     restore,
@@ -352,6 +352,27 @@ async def test_listing_shows_the_writes_that_repeated_restores_have_undone(tmp_p
         assert re.fullmatch(r"1 \(revision 3, since .*, to 1 key: accident\)", undone)
         first.unlink()
         assert unique_writes(prune_later(site))[1] == "all after revision 2"
+
+
+@pytest.mark.parametrize("has_v2_role", [False, True])
+@virtual
+async def test_listing_does_not_count_the_members_own_writes(
+    tmp_path: Path, has_v2_role: bool
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await site.start()
+        await write(site, b"good")
+        await asyncio.sleep(3)
+        moment = math.floor(site.now) - 1
+        await site.machines[0].kill()
+        await site.start()
+        if has_v2_role:
+            await site.propose(CreateRole("app", ((), ()), None, None))
+        await write(site, b"accident")
+        await restore(site, f"--at=@{moment}")
+        await write(site, b"current")
+        (undone,) = unique_writes(prune_later(site))
+        assert undone.endswith(" of the v2 API" if has_v2_role else "to 1 key: accident)")
 
 
 def test_listing_shows_that_a_complete_recovery_has_lost_nothing(location: Path) -> None:

@@ -241,7 +241,8 @@ class ScheduledBackups:
             else:
                 try:
                     if (due_since is None or self._is_missing) and not self._server.is_leader:
-                        await self._list()  # The delay depends on what the location holds.
+                        _, history = await self._list()  # The delay depends on what it finds.
+                        self._last_success = self._newest_in(slot, history) or self._last_success
                     due_since = clock() if due_since is None else due_since
                     if clock() - due_since >= self._delay():
                         await self._back_up(slot, is_needed=is_needed)
@@ -292,6 +293,12 @@ class ScheduledBackups:
         step = min(longest, self._config.interval_seconds / _FOLLOWERS_PER_SLOT)
         return step * (1 + len(before))
 
+    def _newest_in(self, slot: float, history: History) -> int:
+        """Return the Unix time of a slot's newest backup, or 0 if it has none."""
+        start, end = slot * self._config.interval_seconds, self._now() + 1
+        times = (listed.name.time for listed in history)
+        return max((time for time in times if start <= time <= end), default=0)
+
     def _now(self) -> float:
         return self._server.wall_clock() / 1e9
 
@@ -307,14 +314,10 @@ class ScheduledBackups:
         is_needed = self._space.needs_full_backup or (
             is_needed and self._shipper.has_tried(history)
         )
-        slot_start, now = slot * self._config.interval_seconds, self._now()
-        in_slot = [
-            listed.name.time for listed in history if slot_start <= listed.name.time <= now + 1
-        ]
-        if in_slot and not is_needed:
-            self._last_success, self._history_id = max(in_slot), history[-1].history_id
+        if not is_needed and (newest := self._newest_in(slot, history)):
+            self._last_success, self._history_id = newest, history[-1].history_id
             if self._has_failed_to_prune:
-                await self._prune(listing, history, now)
+                await self._prune(listing, history, self._now())
             return
         others: tuple[End, ...] = ()
         if not history:

@@ -381,3 +381,22 @@ def test_idle_cluster_does_not_poll_the_location() -> None:
         cluster.storage.files = Mock(wraps=cluster.storage.files)
         cluster.run(10)
         assert cluster.storage.files.call_count == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_current", [True, False])
+def test_restarted_follower_reports_only_a_current_backup_at_once(is_current: bool) -> None:
+    with BackedUpCluster(is_shared=False, interval=100) as cluster:
+        cluster.run(3)
+        follower = cluster.followers[0]
+        (saved,) = cluster.storages[follower.process.server_id].backups
+        cluster.kill(follower)
+        cluster.run(0 if is_current else 100)
+        cluster.restart()
+        cluster.run(3)
+        reported = {
+            cluster.metric(member, FULL)
+            for member in cluster.running()
+            if member.process.server_id == follower.process.server_id
+        }
+        assert reported == {saved.name.time if is_current else 0}

@@ -32,6 +32,7 @@ class _BackgroundLoop(asyncio.SelectorEventLoop):
         self._select = selector.select
         selector.select = self._wait  # type: ignore[method-assign]
         self._generation = forks.generation()
+        self._is_asleep = False
         super().__init__(selector)
         self.time = real_time.monotonic  # type: ignore[method-assign]
 
@@ -57,11 +58,25 @@ class _BackgroundLoop(asyncio.SelectorEventLoop):
         asyncio._set_running_loop(None)
         _busy.discard(self)
         try:
-            return self._select(timeout)
+            # Poll first. That releases the GIL, so threads that have just received their results
+            # can submit their next calls without waking the loop.
+            if (events := self._select(0)) or timeout == 0:
+                return events
+            self._is_asleep = True
+            return self._select(0 if self._ready else timeout)  # type: ignore[attr-defined]
         finally:
+            self._is_asleep = False
             self._resume()
             asyncio._set_running_loop(self)
             sys.set_asyncgen_hooks(*hooks)
+
+    def _write_to_self(self) -> None:
+        """Wake the loop for a new callback, unless it is going to look for callbacks anyway.
+
+        The system call makes its thread queue for the GIL again, which is slow with many threads.
+        """
+        if self._is_asleep:
+            super()._write_to_self()  # type: ignore[misc]
 
     def _resume(self) -> None:
         """Wait until no thread is forking. In a forked child, wait forever."""

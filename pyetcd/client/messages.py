@@ -37,6 +37,11 @@ class Messages(ABC, Generic[M]):
         """The time since the member last gave a sign of life."""
         return 0.0
 
+    @property
+    def shared_stream(self) -> object:
+        """An object that is the same for all watches that share one stream."""
+        return self
+
 
 class Duplex(Messages[M]):
     """A stream that also takes further requests, which only gRPC in an event loop offers."""

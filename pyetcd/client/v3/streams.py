@@ -68,3 +68,7 @@ class Relayed(Messages[M]):
     @property
     def silent_seconds(self) -> float:
         return self._source.silent_seconds
+
+    @property
+    def shared_stream(self) -> object:
+        return self._source.shared_stream

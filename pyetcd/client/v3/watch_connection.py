@@ -80,6 +80,8 @@ class WatchConnection:
         self._witness = witness or Witness(gateway, key_range)
         # Whether a connection was lost, and no later one has been confirmed yet
         self._is_resuming = False
+        # The stream that was last confirmed. A slow watch leaves it, and may rejoin it unchecked.
+        self._confirmed: object = None
         # The revision at which to resume: all earlier events have been received. If no start
         # revision was given, this is 0 until the first connection.
         self._next_revision = after + 1 if after else start_revision
@@ -180,7 +182,7 @@ class WatchConnection:
                 await self._log_in_or_raise(message.cancel_reason)
             return None
         if message.created:
-            await self._on_created(header_of(message))
+            await self._on_created(header_of(message), stream.shared_stream)
             return None
         events = [*map(event_from, message.events)]
         for event in message.events:
@@ -201,7 +203,7 @@ class WatchConnection:
         await self._gateway.until_answered(lambda: self._gateway.log_in(self._token))
         self._has_logged_in = True
 
-    async def _on_created(self, header: ResponseHeader) -> None:
+    async def _on_created(self, header: ResponseHeader, shared: object) -> None:
         """Handle the first message of a connection, and check that its history is the same."""
         self._has_logged_in = False
         self.cancellation = None
@@ -214,13 +216,15 @@ class WatchConnection:
             # revisions that this watch has seen. A linearizable read tells which.
             request = RangeRequest(*self._key_range, count_only=True)
             revision = header_of(await self._gateway.read(request, RangeResponse)).revision
-        is_in_doubt = self._is_resuming or header.cluster_id != witness.cluster_id
+        has_moved = self._is_resuming and shared is not self._confirmed
+        is_in_doubt = has_moved or header.cluster_id != witness.cluster_id
         if revision < self._reached or (
             is_in_doubt and not await witness.confirms(self._reached, header.cluster_id)
         ):
             self._compacted = revision
         else:
             witness.cluster_id, self._is_resuming = header.cluster_id, False
+            self._confirmed = shared
 
     def _reach(self, revision: int) -> None:
         self._reached = max(self._reached, revision)

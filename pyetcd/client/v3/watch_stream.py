@@ -109,6 +109,10 @@ class _Watch(Messages[WatchResponse]):
     def silent_seconds(self) -> float:
         return self._stream.silent_seconds
 
+    @property
+    def shared_stream(self) -> object:
+        return self._stream
+
 
 class _Stream:
     """One stream, which is closed when its last watch leaves."""

@@ -14,13 +14,15 @@ from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
 from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
 
 SAMPLE_SIZE: Final = 8
+# Every watch reads its sample when it starts and after a failover, so large values get fewer keys.
+_SAMPLE_BYTES: Final = 1 << 17
 
 
 class Witness:
     """The number of keys in a range, and the state of the most recently changed ones."""
 
     def __init__(self, gateway: GatewayClient, keys: KeyRange, limit: int = SAMPLE_SIZE) -> None:
-        """Create a witness that remembers `limit` keys, or all of them if that is 0."""
+        """Create a witness that remembers up to `limit` keys, or all of them if that is 0."""
         self.cluster_id = 0
         self._gateway = gateway
         self._keys = keys
@@ -34,9 +36,12 @@ class Witness:
 
     async def sample(self, revision: int) -> bool:
         """Read the state at a revision. Return False if it is compacted, or in the future."""
-        request = RangeRequest(*self._keys, self._limit, max(revision, 1))
+        request = RangeRequest(*self._keys, 1, max(revision, 1))
         with suppress(Refused, Unavailable):
-            self.load(await self._gateway.call(request, RangeResponse, idempotent=True))
+            self.load(first := await self._gateway.call(request, RangeResponse, idempotent=True))
+            if first.more and first.kvs and (limit := self._limit_for(first.kvs[0])) != 1:
+                request.limit = limit
+                self.load(await self._gateway.call(request, RangeResponse, idempotent=True))
         return self._count is not None
 
     def note(self, event: Event) -> None:
@@ -46,8 +51,12 @@ class Witness:
         self._digests.pop(kv.key, None)
         if not is_deletion:
             self._digests[kv.key] = _digest(kv)
-        if 0 < self._limit < len(self._digests):
+        while 0 < self._limit_for(kv) < len(self._digests):
             del self._digests[next(iter(self._digests))]
+
+    def _limit_for(self, kv: KeyValue) -> int:
+        """Return how many keys of this size to remember, or 0 for all."""
+        return min(self._limit, 1 + _SAMPLE_BYTES // (len(kv.value) + 1))
 
     async def confirms(self, revision: int, cluster_id: int) -> bool:
         """Return whether the cluster had the remembered state at a revision.

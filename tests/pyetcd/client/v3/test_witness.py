@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from pyetcd.client import AsyncClient, Compacted
+from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.witness import SAMPLE_SIZE
 from pyetcd.testing import Server
 from tests.pyetcd.client.v3.relay import Relay
@@ -17,6 +18,7 @@ from tests.support.polling import until
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
 MANY = [(f"k{number:02}", "v") for number in range(2 * SAMPLE_SIZE)]
+LARGE = "v" * 300_000
 # The writes before the watch starts, those that it sees, and those of the other history instead.
 # A value of None deletes the key.
 HISTORIES = {
@@ -26,6 +28,9 @@ HISTORIES = {
     "lost key": ([("k", "1")], [("k2", "")], [("k", "1"), ("other", "")]),
     "lost deletion": ([("k", "1")], [("k", None)], [("k", "1"), ("other", "")]),
     "large range": (MANY, [("k12", "blue")], [*MANY, ("k12", "green")]),
+    "second key": ([("k1", ""), ("k2", "blue")], [], [("k1", ""), ("k2", "green")]),
+    "large value": ([("k", LARGE + "blue")], [], [("k", LARGE + "green")]),
+    "large event": (MANY, [("k12", LARGE + "blue")], [*MANY, ("k12", LARGE + "green")]),
 }
 
 
@@ -110,3 +115,51 @@ async def test_after_a_compaction_only_the_same_cluster_is_followed(clusters, is
         async with asyncio.timeout(20):
             await until(lambda: "k-new" in mapping)
         assert mapping["k"] == target.client.get_value("k")
+
+
+@pytest.fixture
+def values_read(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
+    """The values that the responses to range requests have carried."""
+    values, call = [], GatewayClient.call
+
+    async def recording(*arguments, **options):
+        response = await call(*arguments, **options)
+        values.extend(kv.value for kv in getattr(response, "kvs", ()))
+        return response
+
+    monkeypatch.setattr(GatewayClient, "call", recording)
+    return values
+
+
+async def test_few_large_values_are_read_to_start_and_resume_a_watch(etcd: Server, values_read):
+    writes = [(key, LARGE) for key, _ in MANY[:SAMPLE_SIZE]]
+    await write(etcd, writes)
+    async with (
+        Relay(etcd.url) as relay,
+        AsyncClient(relay.url) as client,
+        client.watch_prefix("k", wait_seconds=20) as events,
+    ):
+        assert len(values_read) == 1
+        for key, value in writes:
+            await client.put(key, value)
+            await anext(events)
+        redirect(relay, etcd)
+        await write(etcd, [("k-new", "")])
+        assert (await anext(events)).kv.key == "k-new"
+    assert len(values_read) == 3
+
+
+@pytest.mark.parametrize("is_namespace", [False, True])
+async def test_slow_watch_rejoins_its_stream_without_a_check(
+    etcd: Server, values_read, is_namespace: bool
+):
+    async with AsyncClient(etcd.url) as client:
+        view = client.namespace("app/") if is_namespace else client
+        async with view.watch("k", wait_seconds=20) as slow, view.watch("k") as fast:
+            revisions = []
+            for _ in range(12):
+                revisions.append(await view.put("k", LARGE))
+                await anext(fast)
+            await until(lambda: len(etcd.watched()) == 1)
+            assert [(await anext(slow)).kv.mod_revision for _ in revisions] == revisions
+    assert len(values_read) == 0

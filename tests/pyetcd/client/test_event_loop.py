@@ -1,6 +1,7 @@
 """When a background loop has to be woken for a callback from another thread."""
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from typing import Any
@@ -54,4 +55,21 @@ def test_only_a_sleeping_loop_is_woken(loop: Any, wakeups: list[object]) -> None
         loop.call_soon_threadsafe(loop.call_soon_threadsafe, loop.stop)
 
     assert run(loop, list, submit, list) == [0, None, 0]
+    assert wakeups == [loop]
+
+
+def test_callback_just_after_the_last_check_wakes_the_loop(
+    loop: Any, wakeups: list[object]
+) -> None:
+    late: list[Callable[[], None]] = []
+
+    class Ready(deque[object]):
+        def __bool__(self) -> bool:
+            has_callbacks = len(self) > 0
+            if late:
+                loop.call_soon_threadsafe(late.pop())
+            return has_callbacks
+
+    loop._ready = Ready()
+    assert run(loop, lambda: late.append(loop.stop), list) == [0, None]
     assert wakeups == [loop]

@@ -149,6 +149,22 @@ async def test_few_large_values_are_read_to_start_and_resume_a_watch(etcd: Serve
     assert len(values_read) == 3
 
 
+async def test_one_large_event_shrinks_the_sample_at_once(etcd: Server, values_read):
+    await write(etcd, MANY)
+    async with (
+        Relay(etcd.url) as relay,
+        AsyncClient(relay.url) as client,
+        client.watch_prefix("k", wait_seconds=20) as events,
+    ):
+        await client.put("k00", LARGE)
+        await anext(events)
+        values_read.clear()
+        redirect(relay, etcd)
+        await write(etcd, [("k-new", "")])
+        assert (await anext(events)).kv.key == "k-new"
+    assert len(values_read) == 1
+
+
 @pytest.mark.parametrize("is_namespace", [False, True])
 async def test_slow_watch_rejoins_its_stream_without_a_check(
     etcd: Server, values_read, is_namespace: bool

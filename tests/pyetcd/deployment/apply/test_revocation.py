@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.deployment.folders import ClusterFolder
 from tests.pyetcd.deployment.apply.lab import Lab
 from tests.pyetcd.deployment.apply.model import ADMIN, ETC, read_client
 
@@ -171,3 +172,13 @@ def test_a_machine_that_may_have_been_installed_by_hand_may_have_lost_its_keys(l
     Path("copy").write_text("a backup")
     lab.apply("--restore copy")
     assert admitting(lab, peer, "PEER") == []
+
+
+@pytest.mark.parametrize("change", ["remove node4", "move node4=10.0.0.5"])
+def test_a_machine_is_remembered_when_it_leaves_the_list(lab: Lab, change: str) -> None:
+    """It may have been installed without this folder, and must then be uninstalled."""
+    lab.deploy()
+    lab.init("add node4=10.0.0.4")
+    before = {*ClusterFolder(Path("cluster")).state.machines}
+    lab.init(change)
+    assert {*ClusterFolder(Path("cluster")).state.machines} - before == {"node4=10.0.0.4"}

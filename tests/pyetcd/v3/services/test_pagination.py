@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from pyetcd.base.scheduler import finish
 from pyetcd.protocol.messages import Parts
 from pyetcd.protocol.messages.kv import KeyValue
-from pyetcd.protocol.messages.parts import PIECE_BYTES, binary_pieces, json_pieces, measure
+from pyetcd.protocol.messages.parts import PIECE_BYTES, Outer, binary_pieces, json_pieces, measure
 from pyetcd.protocol.messages.rpc import (
     DeleteRangeResponse,
     PutResponse,
@@ -112,6 +112,15 @@ def test_pieces_add_up_to_the_measured_message(versions, is_nested) -> None:
     assert response.decode(b"".join(pieces)) == whole
     assert max(map(len, pieces)) <= 2 * PIECE_BYTES
     assert json.loads(b"".join(json_pieces(large))) == json.loads(text)
+
+
+def test_nested_messages_share_the_limit_on_encoded_pieces() -> None:
+    page = RangeResponse(kvs=[VALUE])
+    nested = Outer((("responses", 3), ("response_range", 2)), Parts("kvs", lambda: [page, None]))
+    pieces: list[bytes] = []
+    steps = measure(Parts("responses", lambda: [nested] * 3), pieces, 3 * LARGE // 2)
+    assert [sum(map(len, pieces)) // LARGE for _ in steps][:2] == [1, 1]
+    assert pieces == []
 
 
 def test_large_items_are_sorted_in_short_runs() -> None:

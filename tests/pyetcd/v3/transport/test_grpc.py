@@ -43,6 +43,7 @@ from pyetcd.protocol.v3_errors import CANCELED, OK, OUT_OF_RANGE, V3Error
 from pyetcd.testing.certificates import Authority
 from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.grpc import GrpcServer
+from pyetcd.v3.transport.pacing import STEP_BYTES
 from tests.pyetcd.v3.fake_services import FakeServices, Timers, Watch
 from tests.pyetcd.v3.transport.grpc_calls import METHODS, call, callable_of
 from tests.support.http import never, read_responses
@@ -816,6 +817,16 @@ def test_large_message_is_read_once_if_it_fits_the_window(size: int, passes: int
     assert count_passes(connection, call, timers, size) == passes
 
 
+@pytest.mark.parametrize(("spare", "passes"), [(0, 1), (-1, 2)])
+def test_message_that_exactly_fills_the_window_is_sent_once(spare: int, passes: int) -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    window = 2 * event(1, 1000).encoded_size() + spare
+    connection.receive(f.frame(f.SETTINGS, 0, f.CONNECTION, b"\0\4" + f.number(window)))
+    timers.run()
+    assert count_passes(connection, call, timers, 1000) == passes
+
+
 def test_large_message_is_not_encoded_ahead_while_memory_is_short() -> None:
     timers = Timers()
     connection, call = open_watch(timers)
@@ -839,6 +850,18 @@ def test_pieces_that_are_encoded_ahead_are_charged(is_cancelled: bool) -> None:
         connection.receive(f.frame(f.RST_STREAM, 0, f.number(1), f.number(8)))
     open_windows(connection, timers)
     assert budget.used == CONNECTION_BYTES
+
+
+def test_discarded_pieces_are_not_charged_while_the_client_stalls() -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    connection.receive(f.frame(f.SETTINGS, 0, f.CONNECTION, b"\0\4" + f.number(1 << 20)))
+    call.send_large(Parts("events", lambda: [event(1, 4_000_000)]), call.end)
+    for _ in range(20):
+        timers.callbacks.pop(0)[1]()
+        connection.turn()
+    assert not call.has_room
+    assert connection.connections.budget.unsent - call.queued_bytes < STEP_BYTES
 
 
 def test_response_can_be_larger_than_the_budget() -> None:

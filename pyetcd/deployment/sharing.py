@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.client import client_folder
-from pyetcd.deployment import InitError, settings
+from pyetcd.deployment import InitError
 from pyetcd.deployment.draft import Draft
 from pyetcd.deployment.layout import GENERATED, GITIGNORE, RECORD, ROOT_PASSWORD, SECRET_SETTINGS
 
@@ -33,7 +33,7 @@ def is_in_git(path: Path) -> bool:
 def ignore_secrets(draft: Draft, admin: Path) -> None:
     """Make git ignore each secret, unless the user has negated its pattern."""
     path = admin / GITIGNORE
-    text = settings.decode(draft.read(path) or b"", path)
+    text = draft.text(path)
     known = [line.removeprefix("!") for line in text.splitlines()]
     if missing := "".join(f"{pattern}\n" for pattern in _IGNORED if pattern not in known):
         draft.write(path, (text + missing).encode())
@@ -42,7 +42,8 @@ def ignore_secrets(draft: Draft, admin: Path) -> None:
 def protect_secrets(draft: Draft, admin: Path) -> None:
     """Make the secrets private again after a copy or a checkout has lost their modes."""
     paths = [path for pattern in _SECRETS for path in sorted(admin.glob(pattern))]
-    if sys.platform == "win32" or not (exposed := [*filter(_is_exposed, paths)]):
+    exposed = [] if sys.platform == "win32" else [*filter(_is_exposed, paths)]
+    if not exposed:
         return
     with suppress(OSError):  # The files may belong to another user.
         for path in (*exposed, admin):

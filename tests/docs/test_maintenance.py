@@ -170,7 +170,8 @@ def test_certificates_and_authorities_are_replaced_without_a_restart(
 ) -> None:
     admin, before = deployed, everywhere(deployed, PROCESS)
     admin.run("pyetcd init client root\npyetcd init renew\ncp -r ../clients/root ../old")
-    assert apply(admin).count("update the certificates; keep the member running") == 3
+    plan = apply(admin).partition("Apply this plan?")[0]
+    assert plan.count("update the certificates; keep the member running") == 3
     with admin.writing("../old"):
         admin.run("pyetcd init rotate\npyetcd apply\ncp -r ../clients/root ../new")
         admin.run("PYETCDCTL_DIR=../old pyetcdctl put a 1")

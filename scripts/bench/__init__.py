@@ -1,1 +1,12 @@
-"""Benchmarks; see docs/reference/performance.md."""
+"""Benchmarks; see docs/reference/performance.md. Run one as `python -m scripts.bench.NAME`.
+
+failover       how long writes pause after faults, including hung and slow disks
+clients        the Python client, beside aetcd and python-etcd3
+large_lists    the CPU time and memory of large responses
+fairness       how long a large request delays other clients
+scaling        how the cost of a request grows with the data, the members and the watches
+sizes          the memory and disk space of keys, watches and leases
+write_floor    the least time that a durable write can take on this machine
+backup_cost, audit_cost, history_cost
+               what backups, the audit log and recording who changed a key cost
+"""

@@ -42,7 +42,7 @@ def main() -> None:
     )
     axes.invert_yaxis()
     axes.spines[["top", "right"]].set_visible(False)
-    axes.legend(frameon=False, loc="lower right")
+    figure.legend(frameon=False, loc="outside upper center", ncols=3)
     figure.savefig(DOCS / "pictures" / "throughput.png", dpi=110)
 
 

@@ -8,11 +8,13 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
 from pyetcd.client import etcd3
 from pyetcd.testing import Server
+from scripts.harness.processes import wait_for
 from tests.clients.etcd3.sequences import Generator
 from tests.pyetcd.client.v3.servers import SERVERS, command_of
 
@@ -122,6 +124,12 @@ def test_generated_programs_have_the_same_outcomes_with_both_libraries(server: s
     assert 0 < raised < len(lines) / 4
 
 
+def count_watches(url: str) -> int:
+    with urlopen(f"{url}/metrics") as response:
+        metrics = response.read().decode()
+    return int(float(metrics.partition("\netcd_debugging_mvcc_watcher_total ")[2].split()[0]))
+
+
 @pytest.mark.parametrize("server", SERVERS)
 def test_locks_of_both_libraries_exclude_and_wake_each_other(server: str) -> None:
     with (
@@ -140,7 +148,10 @@ def test_locks_of_both_libraries_exclude_and_wake_each_other(server: str) -> Non
         assert waiting.result(30)
 
         assert original("lock.acquire(0.2), lock.release()") == ["tuple", "False", "False"]
+        # The original misses a release between its failed attempt and the start of its watch.
+        wait_for(lambda: count_watches(etcd.url) == 0, 30, "the earlier watches to be cancelled")
         waiting = threads.submit(original, "lock.acquire(60)")
+        wait_for(lambda: count_watches(etcd.url) == 1, 30, "the original's watch")
         assert lock.release()
         assert waiting.result(30) == "True"
         assert not lock.acquire(0)

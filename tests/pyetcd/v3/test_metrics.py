@@ -6,7 +6,6 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 import pyetcd.monitoring.exposition  # noqa: F401 (otherwise the first page comes later)
-from pyetcd.config import parse
 from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.protocol.messages.lease import LeaseGrantRequest
 from pyetcd.protocol.messages.maintenance import AlarmType
@@ -41,7 +40,7 @@ def test_metric_names_match_etcd_3():
     client.ask("KV.Compact", CompactionRequest(3))
     puts.ended.update({OK: 4, UNAVAILABLE: 2})
     client.member.v3_state.alarms.add(Alarm(10, AlarmType.NOSPACE))
-    metrics = partial(v3_metrics, server, client.member.v3_state, parse([], {}), counts)
+    metrics = partial(v3_metrics, server, client.member.v3_state, counts)
     timers = Timers()
     wire = Wire(MetricsPage(timers.call_later, metrics).get).send(request("GET", "/metrics"))
     timers.run()

@@ -2,9 +2,7 @@
 
 import asyncio
 import functools
-import socket
 from collections.abc import Callable, Coroutine
-from contextlib import closing
 from pathlib import Path
 from typing import ParamSpec
 
@@ -105,14 +103,3 @@ def append_uncommitted(data_dir: Path, command: Command) -> None:
     entry = raft.Entry(last.index + 1, last.term, raft.NORMAL, encode(0, command), last.time)
     disk.write_blocking(raft.Write(recovered.hard_state, [entry], None, []))
     disk.close()
-
-
-def is_free(port: int) -> bool:
-    """Tell whether a port can be bound."""
-    with closing(socket.socket()) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-        return True

@@ -16,8 +16,7 @@ from pyetcd.config import ConfigError
 from pyetcd.embed import MemberRemoved, Server
 from pyetcd.server.apply import Applier
 from raft import DiskStorage
-from scripts.harness.processes import free_port
-from tests.pyetcd.member_world import is_free
+from scripts.harness.processes import free_port, port_is_free
 from tests.support.polling import until
 
 pytestmark = pytest.mark.asyncio
@@ -215,11 +214,11 @@ async def test_cancelled_exit_frees_the_ports_at_once(tmp_path: Path) -> None:
         await is_running.wait()
         await client.set("/k", "v")  # An open connection makes a graceful exit wait.
         task.cancel()
-        await until(lambda: is_free(client_port))
+        await until(lambda: port_is_free(client_port))
         task.cancel()
         await asyncio.wait([task])
         assert task.cancelled()
-        assert is_free(peer_port)
+        assert port_is_free(peer_port)
     async with Server(*own), Client(url) as client:
         assert (await client.get("/k")).node.value == "v"
 

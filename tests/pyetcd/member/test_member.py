@@ -29,9 +29,9 @@ from raft import CONFIG, NORMAL, DiskStorage, Envelope, Recovered, StorageConfig
 from raft.codec import encode_envelopes
 from raft.messages import Propose
 from raft.transport.handshake import MAGIC, Hello
-from scripts.harness.processes import free_port
+from scripts.harness.processes import free_port, port_is_free
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
-from tests.pyetcd.member_world import World, in_loop, is_free
+from tests.pyetcd.member_world import World, in_loop
 from tests.support.polling import until
 
 
@@ -46,8 +46,8 @@ async def test_restarted_member_has_all_acknowledged_writes(tmp_path: Path):
     member = await world.start()
     assert (await world.ask("PUT", "/v2/keys/k", "value=v"))[0] == 201
     await member.stop()
-    assert is_free(world.client_ports[0])
-    assert is_free(world.peer_ports[0])
+    assert port_is_free(world.client_ports[0])
+    assert port_is_free(world.peer_ports[0])
     member = await world.start()
     status, body = await world.ask("GET", "/v2/keys/k")
     assert (status, json.loads(body)["node"]["value"]) == (200, "v")
@@ -153,7 +153,7 @@ async def test_missing_token_key_is_reported(tmp_path: Path):
     with pytest.raises(FileNotFoundError) as error:
         await world.start(0, f"-auth-token=jwt,sign-method=HS256,priv-key={tmp_path}/key")
     assert error.value.filename == f"{tmp_path}/key"
-    assert is_free(world.client_ports[0])
+    assert port_is_free(world.client_ports[0])
 
 
 @pytest.mark.slow
@@ -340,8 +340,8 @@ async def test_port_in_use_is_refused_before_anything_is_written(tmp_path: Path,
         with pytest.raises(ListenError, match=f"listen tcp 127.0.0.1:{taken}"):
             await world.start()
         assert names_in(tmp_path) == []
-    assert is_free(world.client_ports[0])
-    assert is_free(world.peer_ports[0])
+    assert port_is_free(world.client_ports[0])
+    assert port_is_free(world.peer_ports[0])
 
 
 @in_loop
@@ -352,8 +352,8 @@ async def test_failed_start_closes_all_ports(tmp_path: Path):
     twice = f"http://127.0.0.1:{port},http://localhost:{port}"
     with pytest.raises(OSError, match="address already in use"):
         await world.start(0, "-listen-peer-urls", twice)
-    assert is_free(world.client_ports[0])
-    assert is_free(port)
+    assert port_is_free(world.client_ports[0])
+    assert port_is_free(port)
     member = await world.start()
     assert (await world.ask("PUT", "/v2/keys/k", "value=v"))[0] == 201
     await member.stop()
@@ -364,15 +364,15 @@ async def test_failed_start_closes_all_ports(tmp_path: Path):
 async def test_member_without_data_responds_to_probes_and_cleans_up_when_cancelled(tmp_path: Path):
     world = World(tmp_path, 2, "--initial-cluster-state=auto")
     starting = asyncio.create_task(world.start())
-    await until(lambda: not is_free(world.peer_ports[0]))
+    await until(lambda: not port_is_free(world.peer_ports[0]))
     assert await world.ask("GET", "/livez") == (200, b"ok\n")
     assert (await world.ask("GET", "/metrics"))[1].endswith(b"\netcd_server_has_leader 0\n")
     status, body = await world.ask("GET", "/health")
     assert (status, json.loads(body)["health"]) == (503, "false")
     starting.cancel()
     await asyncio.wait([starting])
-    assert is_free(world.client_ports[0])
-    assert is_free(world.peer_ports[0])
+    assert port_is_free(world.client_ports[0])
+    assert port_is_free(world.peer_ports[0])
     await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
 
 
@@ -493,4 +493,4 @@ async def test_abort_cuts_a_graceful_stop_short(tmp_path: Path):
     stopping = asyncio.create_task(member.stop())
     await until(lambda: member.server.is_stopping)
     await asyncio.wait_for(asyncio.gather(member.abort(), stopping), 20)
-    assert (is_free(world.peer_ports[0]), is_free(world.client_ports[0])) == (True, True)
+    assert (port_is_free(world.peer_ports[0]), port_is_free(world.client_ports[0])) == (True, True)

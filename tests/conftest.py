@@ -4,6 +4,7 @@ import gc
 import logging
 import os
 import signal
+import threading
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -83,6 +84,15 @@ def restored_log_levels() -> Iterator[None]:
     for logger, level in levels.items():
         if logger.level != level:
             logger.setLevel(level)
+
+
+@pytest.fixture(autouse=True)
+def finished_saves() -> Iterator[None]:
+    """Wait for the threads that still save a file, which would call the next test's patches."""
+    yield
+    for thread in threading.enumerate():
+        if thread.name.startswith("save-") and thread.is_alive():
+            thread.join()
 
 
 @pytest.fixture(scope="module")

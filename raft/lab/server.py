@@ -157,9 +157,7 @@ class LabServer:
         sent: list[Envelope] = []
         for _ in range(count):
             self.now += round(self.config.tick_seconds * 1e9)
-            self.core.tick()
-            self.check()
-            sent += self.run()
+            sent += self.do(lambda core: core.tick())
         return sent
 
     def step(self, envelope: Envelope) -> list[Envelope]:

@@ -155,28 +155,21 @@ def _is_valid_item(name: str, item: object) -> bool:
     return _is_valid(item, str if name in ("alarms", "alarm_owners", "unusable_crls") else int)
 
 
+@dataclass(eq=False, repr=False)
 class Reporter:
-    def __init__(
-        self,
-        server: MemberServer,
-        alarms: OwnedAlarms,
-        metrics: Collect,
-        *,
-        open_api: Callable[[], str] = str,
-    ) -> None:
-        """Create a reporter that reads the certificate and backup status from `metrics`."""
-        self._open_api = open_api
-        self._server = server
-        self._alarms = alarms
-        self._metrics = metrics
+    server: MemberServer
+    alarms: OwnedAlarms
+    # The source of the status of certificates, backups and the audit log
+    metrics: Collect
+    open_api: Callable[[], str] = str
 
     def report(self) -> Report:
-        server, budget = self._server, self._server.budget
+        server, budget = self.server, self.server.budget
         core, transport, now = server.node.core, server.transport, server.wall_clock()
-        members, alarms = observe_members(server), sorted(self._alarms())
+        members, alarms = observe_members(server), sorted(self.alarms())
         rows = {
             metric.name: list(metric.rows)
-            for metric in self._metrics()
+            for metric in self.metrics()
             if isinstance(metric, Metric)
         }
 
@@ -249,7 +242,7 @@ class Reporter:
                 label for (label,), _ in rows.get("pyetcd_backup_deletion_failing", [])
             ),
             is_pruning_failing=bool(backup("deletion_failing")),
-            open_api=self._open_api(),
+            open_api=self.open_api(),
             is_audit_failing=bool(total("audit_output_failing")),
             audit_drops=int(total("audit_dropped_records_total")),
             audit_drop_time=total("audit_last_drop_timestamp_seconds"),

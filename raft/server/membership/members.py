@@ -8,6 +8,7 @@ being unreachable or slow to copy the state.
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from raft.consensus.state import LEARNER_BEHIND
@@ -133,25 +134,18 @@ def answer_question(hello: Hello, last_index: int) -> str:
     return str(last_index) if hello.text == _INVITATION else ""
 
 
+@dataclass(eq=False, repr=False)
 class Members:
     """Changes the membership of a running server's cluster.
 
     Call `Server.read_barrier` before each change, so that the configuration is up to date.
     """
 
-    def __init__(
-        self,
-        node: Node,
-        state: ReplicatedState,
-        transport: Transport,
-        proposals: Proposals,
-        timeout_seconds: float,
-    ) -> None:
-        self._node = node
-        self._state = state
-        self._transport = transport
-        self._proposals = proposals
-        self._timeout_seconds = timeout_seconds
+    node: Node
+    state: ReplicatedState
+    transport: Transport
+    proposals: Proposals
+    timeout_seconds: float
 
     async def add(
         self,
@@ -162,8 +156,8 @@ class Members:
         on_progress: OnProgress | None,
     ) -> None:
         """See `Server.add_server`."""
-        configuration = self._node.core.configuration
-        if server_id in self._state.removed:
+        configuration = self.node.core.configuration
+        if server_id in self.state.removed:
             raise InvalidRequest(explain_removed(server_id))
         if server_id in configuration.voters:
             if not votes:
@@ -172,13 +166,13 @@ class Members:
                     " new ID"
                 )
             # A voter can only change its URL. If it is connected, check that the new URL works.
-            if self._transport.is_connected(server_id) and self._state.urls[server_id] != url:
+            if self.transport.is_connected(server_id) and self.state.urls[server_id] != url:
                 await self._ask(server_id, url, timeout)
             await self._change(Change(ADD_VOTER, server_id), {server_id: url}, timeout)
             return
         if server_id not in configuration.learners:
             await self._ask(server_id, url, timeout)
-        if self._state.urls.get(server_id) != url:
+        if self.state.urls.get(server_id) != url:
             await self._change(Change(ADD_LEARNER, server_id), {server_id: url}, timeout)
         log.info("server %d at %s is catching up", server_id, url)
         try:
@@ -197,13 +191,13 @@ class Members:
         Servers that start or join later need the recorded URL to reach the relocated server.
         """
         try:
-            await self._transport.ask(server_id, self._state.urls[server_id], _INVITATION)
+            await self.transport.ask(server_id, self.state.urls[server_id], _INVITATION)
             return
         except (PeerRejected, OSError, KeyError):
             pass
         try:
             await self._ask(server_id, url, None)
-            is_voter = server_id in self._node.core.configuration.voters
+            is_voter = server_id in self.node.core.configuration.voters
             change = Change(ADD_VOTER if is_voter else ADD_LEARNER, server_id)
             await self._change(change, {server_id: url}, None)
         except RaftError as error:
@@ -211,9 +205,9 @@ class Members:
 
     async def remove(self, server_id: int, timeout: float | None) -> None:
         """See `Server.remove_server`."""
-        if server_id in self._state.removed:
+        if server_id in self.state.removed:
             return  # An earlier call has already removed it.
-        configuration = self._node.core.configuration
+        configuration = self.node.core.configuration
         change = Change(REMOVE, server_id)
         if server_id not in configuration.servers:
             known = ", ".join(map(str, configuration.servers))
@@ -224,16 +218,16 @@ class Members:
             raise InvalidRequest(
                 f"server {server_id} is the last voter, so it cannot be removed: {error}"
             ) from error
-        own = self._node.core.server_id
+        own = self.node.core.server_id
         silent = [
-            other for other in left if other != own and not self._transport.is_connected(other)
+            other for other in left if other != own and not self.transport.is_connected(other)
         ]
         if server_id in configuration.voters and 2 * len(silent) >= len(left):
             raise InvalidRequest(
                 f"without server {server_id}, there would be no quorum, because"
                 f" {', '.join(map(str, silent))} is not responding: remove or start that one first"
             )
-        if link := find_essential_link(self._transport, own, server_id, left):
+        if link := find_essential_link(self.transport, own, server_id, left):
             raise InvalidRequest(
                 f"without server {server_id}, there would be no quorum, because it relays the"
                 f" messages between servers {min(link)} and {max(link)}: repair their link first"
@@ -243,12 +237,12 @@ class Members:
     async def _ask(self, server_id: int, url: str, timeout: float | None) -> None:
         """Wait until the server at `url` responds and accepts the invitation to join."""
         loop = asyncio.get_running_loop()
-        seconds = self._timeout_seconds if timeout is None else timeout
+        seconds = self.timeout_seconds if timeout is None else timeout
         deadline = loop.time() + seconds
         while True:
             try:
                 remaining = max(deadline - loop.time(), _STEP_SECONDS)
-                await self._transport.ask(server_id, url, _INVITATION, step_seconds=remaining)
+                await self.transport.ask(server_id, url, _INVITATION, step_seconds=remaining)
                 return
             except PeerRejected as error:
                 raise InvalidRequest(f"server {server_id} was not added: {error}") from error
@@ -265,10 +259,10 @@ class Members:
     ) -> None:
         """Wait until the server has caught up, and promote it if `votes` is true."""
         loop = asyncio.get_running_loop()
-        core = self._node.core
+        core = self.node.core
         heard_at, wanted_index = loop.time(), core.log.last_index
         while server_id not in core.configuration.voters:
-            transport, needed = self._transport, self._state.version
+            transport, needed = self.transport, self.state.version
             version = transport.command_version(server_id) if transport.hears(server_id) else 0
             if 0 < version < needed:
                 reason = explain_version(version, needed)
@@ -279,7 +273,7 @@ class Members:
                 else:
                     await self._change(Change(ADD_VOTER, server_id), {}, _STEP_SECONDS)
             except ProposalDropped as error:
-                if error.reason == LEARNER_BEHIND and self._transport.is_connected(server_id):
+                if error.reason == LEARNER_BEHIND and self.transport.is_connected(server_id):
                     heard_at = loop.time()
             except OutcomeUnknown:
                 pass
@@ -289,9 +283,9 @@ class Members:
                     on_progress(min(last_index, core.log.last_index), core.log.last_index)
                 if not votes and last_index >= wanted_index:
                     return
-                if not votes and self._transport.is_connected(server_id):
+                if not votes and self.transport.is_connected(server_id):
                     heard_at = loop.time()
-            if loop.time() - heard_at > self._timeout_seconds:
+            if loop.time() - heard_at > self.timeout_seconds:
                 raise ProposalDropped(
                     f"server {server_id} at {url} stopped responding before it had caught up. It"
                     " does not count towards the quorum. Start it and call add_server again, or"
@@ -301,13 +295,13 @@ class Members:
     async def _find_last_index(self, server_id: int, url: str) -> int:
         """Return the server's last log index, or 0 if it does not respond."""
         try:
-            answer = await self._transport.ask(server_id, url, _INVITATION)
+            answer = await self.transport.ask(server_id, url, _INVITATION)
         except (PeerRejected, OSError):
             return 0
         return int(answer) if answer.isdecimal() else 0
 
     async def _change(self, change: Change, urls: Mapping[int, str], timeout: float | None) -> None:
         context = encode_urls(urls)
-        await self._proposals.change(
-            lambda key: self._node.propose_config(ConfigChange((change,), key + context)), timeout
+        await self.proposals.change(
+            lambda key: self.node.propose_config(ConfigChange((change,), key + context)), timeout
         )

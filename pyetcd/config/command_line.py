@@ -17,12 +17,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias, TypeVar, assert_never
 
-from pyetcd.base.parsers.go_duration import parse_duration
+from pyetcd.base.parsers.go_duration import to_seconds
 from pyetcd.base.parsers.redaction import redacted_value
 from pyetcd.base.parsers.units import (
     MILLISECOND,
     SECOND,
     YEAR,
+    nanoseconds,
     parse_size,
     parse_time,
     reject_capital_m,
@@ -476,10 +477,11 @@ def _value(row: Flag, text: str) -> Value:
 
 def parse_seconds(text: str) -> float:
     """Parse a duration such as 1h30m or 7d into seconds. Raises ValueError if it is invalid."""
+    if (total := nanoseconds(text)) is not None:
+        return total / SECOND
     reject_capital_m(text, "a duration such as 10m or 30d")
-    seconds = parse_duration(text.lower())
-    if seconds is None:
-        raise ValueError("expected a number with a unit, such as 10m or 1.5s")
+    # Fall back to Go's syntax, which also allows a sign and a plain 0.
+    seconds = to_seconds(text.lower())
     if seconds < 0:
         raise ValueError("expected a non-negative duration, such as 10m")
     return seconds

@@ -157,7 +157,9 @@ class LabServer:
         sent: list[Envelope] = []
         for _ in range(count):
             self.now += round(self.config.tick_seconds * 1e9)
-            sent += self.do(lambda core: core.tick())
+            self.core.tick()
+            self.check()
+            sent += self.run()
         return sent
 
     def step(self, envelope: Envelope) -> list[Envelope]:

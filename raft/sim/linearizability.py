@@ -18,7 +18,7 @@ K = TypeVar("K")
 
 READ: Final = 0
 PUT: Final = 1
-SWAP: Final = 2  # compare and swap
+SWAP: Final = 2
 
 NEVER: Final = 1 << 62
 

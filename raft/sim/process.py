@@ -85,10 +85,10 @@ class Process:
         self._led = (0, 0)
         self._led_configuration = Configuration()
         # Called after each driver step, at the point where a real `Node` checks for a new leader.
-        self.on_step: Action = lambda: None
-        self.on_end: Action = lambda: None
+        self.on_step: Action = _do_nothing
+        self.on_end: Action = _do_nothing
         # Returns whether a server's address is known. Messages to unknown servers are dropped.
-        self.knows: Callable[[int], bool] = lambda server_id: True
+        self.knows: Callable[[int], bool] = _knows_all
         self.later(0, self.pump)
         self.storage = TimedStorage(disk, self)
         self.recovered = recovered
@@ -276,6 +276,14 @@ class Process:
         heard = [server_id for server_id, when in self._heard.items() if when >= oldest]
         if not has_quorum(configuration, [core.server_id, *heard]):
             raise Unsafe(f"{core.server_id:x} leads, but hears only {heard} of {configuration}")
+
+
+def _do_nothing() -> None:
+    pass
+
+
+def _knows_all(server_id: int) -> bool:
+    return True
 
 
 class CheckedMachine:

@@ -15,8 +15,10 @@ from raft.errors import CorruptRecord
 from raft.interfaces import Rejected
 from raft.membership import ConfigChange
 from raft.sim.errors import Unsafe
-from raft.sim.linearizability import PUT
 from raft.types import NORMAL, Configuration, Entry, SnapshotMeta
+
+PUT: Final = 1
+SWAP: Final = 2  # compare and swap
 
 _CHUNK_ITEMS: Final = 16
 
@@ -25,7 +27,7 @@ class RegisterWrite(NamedTuple):
     """A request that modifies one register."""
 
     request_id: int
-    kind: int  # PUT or SWAP
+    kind: int
     key: int
     value: int
     expected: int  # the value that a SWAP expects to replace

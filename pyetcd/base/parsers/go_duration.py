@@ -10,18 +10,25 @@ from pyetcd.base.parsers.units import SECOND
 _GO_SYNTAX: Final = re.compile(r"(?:[0-9.]+(?:ns|us|µs|μs|ms|s|m|h))+")
 
 
-def parse_duration(text: str) -> float | None:
-    """Convert a duration such as 1m30s or 7d to seconds, or return None if it is invalid."""
-    if (total := units.nanoseconds(text)) is not None:
-        return total / SECOND
-    # Fall back to Go's syntax, which also allows a sign and a plain 0.
+def to_seconds(text: str) -> float:
+    """Parse a duration into seconds. Raises ValueError if it is not in Go's syntax."""
     digits = text[1:] if text.startswith(("-", "+")) else text
     if digits == "0":
         return 0.0
     total = units.nanoseconds(digits) if _GO_SYNTAX.fullmatch(digits) else None
     if total is None:
-        return None
+        raise ValueError("expected a number with a unit, such as 10m or 1.5s")
     return (-total if text.startswith("-") else total) / SECOND
+
+
+def parse_duration(text: str) -> float | None:
+    """Convert a duration such as 1m30s or 7d to seconds, or return None if it is invalid."""
+    if (total := units.nanoseconds(text)) is not None:
+        return total / SECOND
+    try:
+        return to_seconds(text)
+    except ValueError:
+        return None
 
 
 def to_text(nanoseconds: int) -> str:

@@ -21,6 +21,7 @@ import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
+from importlib import import_module
 from typing import TYPE_CHECKING, Final, NoReturn, Protocol, TypeVar
 
 from pyetcd.base.certificates.contexts import TlsError
@@ -63,6 +64,9 @@ _WAKE_SECONDS: Final = 1.0
 # How long startup may run before garbage collection is re-enabled.
 LONG_START_SECONDS: Final = 10.0
 
+# The packages of the other commands, which are imported lazily to keep member startup fast
+_TOOLS: Final = {"run": "testing", "init": "deployment", "apply": "deployment.apply"}
+
 # Startup errors that the user can fix, which are logged as one line without a traceback
 STARTUP_ERRORS: Final = (
     BootstrapError,
@@ -89,29 +93,16 @@ def main() -> None:
     raise_descriptor_limit()
     if sys.argv[1:2] in (["discovery"], ["gateway"], ["grpc-proxy"]):
         sys.exit(_main_of_command(sys.argv[1], sys.argv[2:]))
-    if sys.argv[1:2] == ["run"]:
-        # Import lazily to keep member startup fast.
-        from pyetcd.testing import command
-
+    if package := _TOOLS.get("".join(sys.argv[1:2])):
         gc.enable()
-        sys.exit(command.main(sys.argv[2:]))
-    if sys.argv[1:2] == ["init"]:
-        from pyetcd.deployment.command import main as init
-
-        sys.exit(init(sys.argv[2:]))
-    if sys.argv[1:2] == ["apply"]:
-        from pyetcd.deployment.apply.command import main as apply
-
-        gc.enable()
-        sys.exit(apply(sys.argv[2:]))
-    flags = sys.argv[1:]
-    if flags[:1] == ["start"]:
+        sys.exit(import_module(f"pyetcd.{package}.command").main(sys.argv[2:]))
+    if sys.argv[1:2] == ["start"]:
         from pyetcd.deployment.in_place import prepare
 
         # The S3 client reads its settings from the process's environment.
-        os.environ.update(_read_flags(partial(prepare, "".join(flags[1:2]))))
-        flags = flags[2:]
-    config = _read_flags(lambda: parse(flags, os.environ))
+        config = _read_flags(partial(prepare, "".join(sys.argv[2:3]), sys.argv[3:], os.environ))
+    else:
+        config = _read_flags(partial(parse, sys.argv[1:], os.environ))
     try:
         outputs = open_outputs(
             config.log_outputs, as_json=config.log_as_json, rotation=config.log_rotation

@@ -1,11 +1,12 @@
 """Adapts a member's settings for `pyetcd start`, which runs it from its folder."""
 
 import posixpath
+from collections.abc import MutableMapping
 from pathlib import Path, PurePosixPath
 from typing import Final
 
 from pyetcd.base.parsers.urls import address, parse_url_list
-from pyetcd.config import IN_MEMORY, ConfigError, ShowAndExit
+from pyetcd.config import IN_MEMORY, Config, ConfigError, ShowAndExit, parse
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.layout import HOME, SETTINGS
 from pyetcd.deployment.settings import BACKUP_DIR, DEFAULT_BACKUP_DIR
@@ -25,10 +26,10 @@ _PLACES: Final = {"/etc/pyetcd": "", HOME: "data", DEFAULT_BACKUP_DIR: "backups"
 _STORES: Final = ("ETCD_DATA_DIR", "ETCD_WAL_DIR", BACKUP_DIR)
 
 
-def prepare(word: str) -> dict[str, str]:
-    """Create the backup directory in the folder `word`, and return the member's variables.
+def prepare(word: str, flags: list[str], environ: MutableMapping[str, str]) -> Config:
+    """Add the settings in the folder `word` to `environ`, and return the member's configuration.
 
-    Raises ConfigError, or ShowAndExit if `word` asks for the help.
+    Creates the backup directory, unless it raises ConfigError or ShowAndExit.
     """
     if word in ("-h", "-help", "--help"):
         raise ShowAndExit(f"{USAGE}\n")
@@ -42,15 +43,16 @@ def prepare(word: str) -> dict[str, str]:
             )
         installed = settings.values(settings.parse(path.read_bytes(), path))
         _check_machine(installed.get("ETCD_INITIAL_ADVERTISE_PEER_URLS", ""), path)
-        variables = {name: _relocate(name, text, folder) for name, text in installed.items()}
-        backups = Path(variables.get(BACKUP_DIR, ""))
-        if backups.is_relative_to(folder):
+        environ.update({name: _relocate(name, text, folder) for name, text in installed.items()})
+        config = parse(flags, environ)
+        backups = config.backups.directory if config.backups else None
+        if isinstance(backups, Path) and backups.is_relative_to(folder):
             backups.mkdir(mode=0o700, parents=True, exist_ok=True)
     except InitError as error:
         raise ConfigError(str(error)) from None
     except OSError as error:
         raise ConfigError(f"cannot use {error.filename}: {error.strerror}") from None
-    return variables
+    return config
 
 
 def _check_machine(peer_urls: str, source: Path) -> None:

@@ -7,18 +7,24 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.config import ConfigError, ShowAndExit, parse
+from pyetcd.config import ConfigError, ShowAndExit
 from pyetcd.deployment.in_place import prepare
 from tests.pyetcd.deployment.clusters import CLUSTER, append, contents, init
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
 
 
+def variables_of(word: str) -> dict[str, str]:
+    variables: dict[str, str] = {}
+    prepare(word, [], variables)
+    return variables
+
+
 def test_all_paths_lead_into_the_folder() -> None:
     init("a=127.0.0.1", "--dir", "my cluster")
     folder = Path("my cluster/a").absolute()
-    variables = prepare("my cluster/a/")
-    config = parse([], variables)
+    variables: dict[str, str] = {}
+    config = prepare("my cluster/a/", [], variables)
     assert config.data_dir == folder / "data/a.etcd"
     assert variables["ETCD_BACKUP_DIR"] == str(folder / "backups")
     paths = [Path(text) for text in variables.values() if text.startswith("/")]
@@ -27,10 +33,17 @@ def test_all_paths_lead_into_the_folder() -> None:
     assert stat.S_IMODE((folder / "backups").stat().st_mode) == 0o700
 
 
-def test_flags_after_the_folder_reach_the_member() -> None:
+@pytest.mark.parametrize(
+    ("flag", "output"),
+    [("--help", "usage: pyetcd"), ("--version", "etcd Version"), ("--nmae=a", "not defined")],
+)
+def test_flag_that_starts_no_member_writes_nothing(flag: str, output: str) -> None:
     init("a=127.0.0.1")
-    command = [sys.executable, "-m", "pyetcd", "start", "cluster/a", "--version"]
-    assert "etcd Version" in subprocess.check_output(command, text=True, timeout=30)
+    paths = {*CLUSTER.rglob("*")}
+    command = [sys.executable, "-m", "pyetcd", "start", "cluster/a", flag]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=30)
+    assert output in done.stdout + done.stderr
+    assert {*CLUSTER.rglob("*")} == paths
 
 
 @pytest.mark.parametrize(
@@ -46,21 +59,21 @@ def test_flags_after_the_folder_reach_the_member() -> None:
 def test_own_settings_are_read_as_systemd_reads_them(name: str, written: str, used: str) -> None:
     init("a=localhost")
     append(CLUSTER / "a/pyetcd.env", f"{name}={written}\n")
-    assert prepare("cluster/a")[name] == used.format(CLUSTER.absolute() / "a")
+    assert variables_of("cluster/a")[name] == used.format(CLUSTER.absolute() / "a")
 
 
 def test_member_of_another_machine_is_refused_until_it_has_moved_here() -> None:
     init("a=192.0.2.1")
     with pytest.raises(ConfigError, match=r"192\.0\.2\.1:2380 is not an address of this machine"):
-        prepare("cluster/a")
+        variables_of("cluster/a")
     assert not (CLUSTER / "a/backups").exists()
     init("move", "a=127.0.0.1")
-    assert prepare("cluster/a")["ETCD_NAME"] == "a"
+    assert variables_of("cluster/a")["ETCD_NAME"] == "a"
 
 
 def test_init_leaves_the_data_alone() -> None:
     init("a=127.0.0.1", "b=127.0.0.2")
-    backups = Path(prepare("cluster/a")["ETCD_BACKUP_DIR"])
+    backups = Path(variables_of("cluster/a")["ETCD_BACKUP_DIR"])
     (backups / "saved").write_bytes(b"keys")
     init("renew")
     init("remove", "a")
@@ -71,9 +84,9 @@ def test_init_leaves_the_data_alone() -> None:
 def test_anything_but_a_members_folder_is_refused(word: str) -> None:
     init("a=127.0.0.1")
     with pytest.raises(ConfigError, match="as in pyetcd start cluster/node1"):
-        prepare(word)
+        variables_of(word)
 
 
 def test_help_needs_no_folder() -> None:
     with pytest.raises(ShowAndExit, match="usage: pyetcd start"):
-        prepare("--help")
+        prepare("--help", [], {})

@@ -153,11 +153,11 @@ class TlsFiles(NamedTuple):
         return self._replace(**paths)
 
     def __str__(self) -> str:
-        """Format the settings as etcd logs them."""
-        demanded = "true" if self.client_cert_auth else "false"
+        """Format the settings as etcd logs them, with the value that is in effect for each."""
+        has_auth = self.demands_client_certificates if self.prefix else self.names_users
         return (
             f"cert = {self.cert_file}, key = {self.key_file}, ca = {self.ca_file},"
-            f" trusted-ca = {self.trusted_ca_file}, client-cert-auth = {demanded}"
+            f" trusted-ca = {self.trusted_ca_file}, client-cert-auth = {str(has_auth).lower()}"
         )
 
 

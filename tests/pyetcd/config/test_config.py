@@ -641,6 +641,24 @@ def test_certificate_files_set_their_fields_and_are_logged() -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("flag", "logged"),
+    [
+        ("", "false false"),
+        ("--peer-trusted-ca-file=t", "false true"),
+        ("--peer-ca-file=t", "false true"),
+        ("--ca-file=t", "true false"),
+        # On the client port, `client-cert-auth` also means that a certificate logs in.
+        ("--trusted-ca-file=t", "false false"),
+    ],
+)
+def test_log_says_whether_certificates_authenticate(flag: str, logged: str) -> None:
+    line = "--cert-file=c --key-file=k --peer-cert-file=c --peer-key-file=k"
+    line += f" --listen-client-urls=https://a:1 --advertise-client-urls=https://a:1 {flag}"
+    texts = [note.text for note in parse(line.split(), {}).notes if "TLS: " in note.text]
+    assert [text.partition("client-cert-auth = ")[2] for text in texts] == logged.split()
+
+
 @pytest.mark.parametrize(("flags", "lines"), [("", 1), (" -client-cert-auth", 0)])
 def test_ca_file_that_now_requires_client_certificates_is_logged(flags: str, lines: int) -> None:
     """Releases up to 1.0 accepted clients without a certificate."""

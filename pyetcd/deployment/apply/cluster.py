@@ -3,13 +3,13 @@
 import asyncio
 import json
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from pyetcd.base.certificates.clients import verify_as_go_does
 from pyetcd.base.certificates.pem import load_verify_locations
@@ -23,6 +23,8 @@ from pyetcd.deployment.apply.health import Health, Issue
 from pyetcd.deployment.apply.tunnel import Routes, Tunnel
 from pyetcd.deployment.machines import PEER_PORT, Machine
 from pyetcd.protocol.messages.maintenance import StatusRequest, StatusResponse
+
+_Result = TypeVar("_Result")
 
 
 class Probe(NamedTuple):
@@ -99,13 +101,14 @@ class Cluster:
         self._read = read
         self._urls = set(urls)
         self._routes = routes or Routes()
+        # The URLs of members that views count as down without asking them
+        self.skipped: set[str] = set()
 
     def view(self) -> View:
         results: dict[str, Probe | str] = {}
-        while urls := sorted(self._urls - results.keys()):
+        while urls := sorted(self._urls - self.skipped - results.keys()):
             with ThreadPoolExecutor(len(urls)) as threads:
-                probes = threads.map(lambda url: asyncio.run(self._probe(url)), urls)
-                results |= zip(urls, probes, strict=True)
+                results |= zip(urls, threads.map(self._probe, urls), strict=True)
             view = _view_of(results.values())
             # A member that the folder does not list counts towards the quorum too.
             for member in view.members:
@@ -116,9 +119,8 @@ class Cluster:
     def health(self, view: View) -> Health | None:
         """Return the verdict of the best informed member, or None if no member responds."""
 
-        async def ask(url: str) -> Health:
-            async with self._connect(url) as endpoints:
-                response = await endpoints.send(EndpointRequest("GET", "/health/cluster"))
+        async def ask(endpoints: Endpoints) -> Health:
+            response = await endpoints.send(EndpointRequest("GET", "/health/cluster"))
             verdict = json.loads(response.body)
             issues = (Issue(*map(issue.get, Issue._fields)) for issue in verdict["issues"])
             tolerance = int(verdict["failure_tolerance"])
@@ -127,24 +129,18 @@ class Cluster:
         leader_first = [view.best_informed, *view.ready] if view.is_serving else view.probes
         for url in dict.fromkeys(probe.url for probe in leader_first):
             with suppress(ClientError, LookupError, ValueError):
-                return asyncio.run(ask(url))
+                return self._ask(url, ask)
         return None
 
     def lacks_authentication(self) -> bool:
         """Return whether a member says that authentication is disabled."""
-
-        async def ask(url: str) -> bool:
-            async with self._connect(url) as endpoints:
-                return not await Admin(GatewayClient(endpoints)).auth_status()
-
         for url in sorted(self._urls):
             with suppress(ClientError):
-                return asyncio.run(ask(url))
+                return not self._ask(url, lambda member: Admin(GatewayClient(member)).auth_status())
         return False
 
     def certificate(self, url: str) -> bytes:
         """Return the certificate that a member serves, in DER format, or b"" if it is unknown."""
-
         with suppress(OSError, ClientError):
             tunnel = Tunnel(self._routes, self._tls())
             tunnel.connect(url).close()
@@ -153,39 +149,37 @@ class Cluster:
 
     def change(self, view: View, call: Callable[[Admin], Awaitable[object]]) -> None:
         """Change the membership through a ready member. Raises ClientError."""
+        self._ask(view.ready[0].url, lambda member: call(Admin(GatewayClient(member))))
 
-        async def send() -> None:
-            async with self._connect(view.ready[0].url) as endpoints:
-                await call(Admin(GatewayClient(endpoints)))
-
-        asyncio.run(send())
-
-    async def _probe(self, url: str) -> Probe | str:
+    def _probe(self, url: str) -> Probe | str:
         """Return what the member at `url` says, or why it does not respond."""
-        probe = None
+
+        async def ask(endpoints: Endpoints) -> Probe:
+            gateway = GatewayClient(endpoints)
+            status = await gateway.call(StatusRequest(), StatusResponse, idempotent=True)
+            header, readyz = header_of(status), EndpointRequest("GET", "/readyz")
+            probe = Probe(url, header.member_id, header.cluster_id, status.leader, is_ready=False)
+            with suppress(ClientError):
+                if probe.leader and (await endpoints.send(readyz)).status == 200:
+                    return probe._replace(is_ready=True, members=await Admin(gateway).member_list())
+            return probe
+
         try:
-            async with self._connect(url) as endpoints:
-                gateway = GatewayClient(endpoints)
-                status = await gateway.call(StatusRequest(), StatusResponse, idempotent=True)
-                ids = header_of(status).member_id, header_of(status).cluster_id
-                probe = Probe(url, *ids, status.leader, is_ready=False)
-                if not probe.leader:
-                    return probe
-                if (await endpoints.send(EndpointRequest("GET", "/readyz"))).status != 200:
-                    return probe
-                return probe._replace(is_ready=True, members=await Admin(gateway).member_list())
+            return self._ask(url, ask)
         except ClientError as error:
             reason = error.attempts[-1].reason if isinstance(error, Unavailable) else str(error)
-            return probe or f"{url}: {reason.splitlines()[-1].strip()}"
+            return f"{url}: {reason.splitlines()[-1].strip()}"
 
-    @asynccontextmanager
-    async def _connect(self, url: str) -> AsyncIterator[Endpoints]:
-        tls = self._tls() if url.startswith("https:") else None
-        endpoints = Endpoints(url, tls=tls, transport=Tunnel(self._routes, tls))
-        try:
-            yield endpoints
-        finally:
-            await endpoints.close()
+    def _ask(self, url: str, call: Callable[[Endpoints], Awaitable[_Result]]) -> _Result:
+        async def run() -> _Result:
+            tls = self._tls() if url.startswith("https:") else None
+            endpoints = Endpoints(url, tls=tls, transport=Tunnel(self._routes, tls))
+            try:
+                return await call(endpoints)
+            finally:
+                await endpoints.close()
+
+        return asyncio.run(run())
 
     def _tls(self) -> ssl.SSLContext:
         names = (client_folder.CA, client_folder.CERTIFICATE, client_folder.KEY)

@@ -81,6 +81,9 @@ class Connections:
         has_formed = folder.state.has_served or any(found.has_data for found in installed.values())
         patience = _ELECTION_SECONDS if is_active and has_formed else 0
         view = Monitor(self.cluster, patience, self._say).await_quorum()
+        if view.is_serving:
+            # A machine that is off would delay every view until the next survey by its timeouts.
+            self.cluster.skipped = {*homes} - {*remotes, *(probe.url for probe in view.probes)}
         faulty = {machine: found for machine, found in self.found.items() if machine in self.faulty}
         return Survey(desired, self.former, installed, view, folder.state.has_served, faulty=faulty)
 

@@ -1,11 +1,11 @@
 """Carries out a plan, one machine at a time, and undoes a step that harms the cluster."""
 
 import json
-import textwrap
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from importlib.resources import files
 from itertools import groupby
+from textwrap import wrap
 from typing import Final, NamedTuple
 
 from pyetcd.deployment import InitError
@@ -166,9 +166,7 @@ class Rollout:
         """Return whole lines that describe a failure, including the end of the member's journal."""
         text = f"{failure.machine.name} {failure.problem}.\n"
         for error in failure.errors:
-            text += (
-                textwrap.indent(textwrap.fill(error, _WIDTH, break_on_hyphens=False), "  ") + "\n"
-            )
+            text += "".join(f"  {line}\n" for line in wrap(error, _WIDTH, break_on_hyphens=False))
         try:
             lines = self.remotes[failure.machine].journal().splitlines()
         except StepFailed:

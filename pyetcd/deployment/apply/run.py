@@ -93,7 +93,7 @@ class Run:
                 )
             self._advance_rotation()
         warning = "This also drops the old CAs, which locks out any client with its old folder."
-        self._converge(self._survey(), f"{warning}\n{grants.describe(folder)}".strip())
+        self._converge(self._survey(), f"{warning}\n{grants.describe(folder)}")
         self._connections.require_all("the old CAs cannot be dropped")
         self._say("\nDropping the old CAs")
         self._advance_rotation()
@@ -241,9 +241,7 @@ class Run:
         risks = {(step.machine, step.action) for step in steps if step.action is not Action.UPDATE}
         revoking = [*connections.find_revocations(survey)]
         if revoking and not steps:
-            warning = (
-                f"This updates the revocation lists of {names_of(revoking)}.\n{warning}".strip()
-            )
+            warning = f"This updates the revocation lists of {names_of(revoking)}.\n{warning}"
         if not is_announced or not risks <= self._accepted:
             self._propose(survey, steps, warning)
         needs_verdict = bool(steps) and not self._has_changed and survey.view.is_serving
@@ -307,7 +305,7 @@ class Run:
                 " the member has a new one or has left the cluster.\n"
             )
         if warning:
-            self._say(f"{warning}\n")
+            self._say(f"{warning.strip()}\n")
         if not steps and not warning:
             self._say(f"There is nothing to change{' elsewhere' if survey.unreachable else ''}.")
         self._confirm(bool(steps or warning) or folder.settings.has_adopted)

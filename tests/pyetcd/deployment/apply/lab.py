@@ -58,6 +58,8 @@ class Lab:
         self.locks: dict[int, str] = {}
         # The arguments of the last restore
         self.restore_arguments: tuple[str, ...] = ()
+        # Why members have not responded, with one item for each attempt
+        self.failed_probes: list[str] = []
         self._idle: list[object] = []
         self._begin_run([])
 
@@ -381,10 +383,13 @@ class _Cluster:
         self, lab: Lab, read: Callable[[str], bytes], urls: Iterable[str], _: object = None
     ) -> None:
         self._lab, self._read, self._urls = lab, read, set(urls)
+        self.skipped: set[str] = set()
 
     def view(self) -> View:
         client = {name: self._read(name) for name in ("ca.pem", "client.pem")}
-        return self._lab.world.view(self._urls, client)
+        view = self._lab.world.view(self._urls, self.skipped, client)
+        self._lab.failed_probes += view.errors
+        return view
 
     def health(self, view: View) -> Health | None:
         is_lost = next(self._lab.lost_verdicts, False)

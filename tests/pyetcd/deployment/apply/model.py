@@ -358,14 +358,14 @@ class World:
         if self.leader not in voters:
             self.leader = voters[0] if voters else 0
 
-    def view(self, urls: set[str], client: Mapping[str, bytes]) -> View:
+    def view(self, urls: set[str], skipped: set[str], client: Mapping[str, bytes]) -> View:
         probes, errors, members = [], [], tuple(self.members.values())
         responding = {
             process.client_url: (host, process)
             for host, process in self.running()
             if host.is_visible and process.is_started and self.member_of(host)
         }
-        for url in sorted({*urls, *responding}):
+        for url in sorted({*urls, *responding} - skipped):
             host, process = responding.get(url, (None, None))
             if host is None or process is None or not process.talks_to(client):
                 errors.append(f"{url}: {'bad certificate' if host else 'connection refused'}")

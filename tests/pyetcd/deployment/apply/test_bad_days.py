@@ -297,3 +297,26 @@ def test_a_change_of_the_membership_restarts_no_other_member(lab: Lab) -> None:
         lab.apply()
         lab.check_converged()
     assert [lab.world.host(number).starts for number in (1, 2, 3)] == [1, 1, 1]
+
+
+def test_only_the_surveys_wait_for_a_machine_that_is_off(lab: Lab) -> None:
+    lab.deploy()
+    lab.power_off(3)
+    lab.init("move node3=10.0.0.4")
+    lab.failed_probes.clear()
+    lab.apply()
+    lab.check_converged()
+    # Once before the move, and once after it
+    assert sum("//10.0.0.3:" in error for error in lab.failed_probes) == 2
+
+
+def test_a_member_counts_again_as_soon_as_it_responds_without_ssh(lab: Lab) -> None:
+    lab.deploy()
+    lab.set(SETTING)
+    lab.power_off(3)
+    lab.fail()
+    assert having(lab, SETTING) == []
+    lab.power_on(3)
+    lab.world.host(3).has_ssh = False
+    lab.fail()
+    assert having(lab, SETTING) == ["node1", "node2"]

@@ -77,14 +77,17 @@ def test_a_change_reaches_the_cluster(etcd: Server, read: Read) -> None:
     assert [*etcd.client.user_list()] == ["app"]
 
 
-def test_a_member_that_only_the_cluster_lists_is_asked_too(
+def test_a_member_that_only_the_cluster_lists_is_asked_too_unless_it_is_skipped(
     url: str, read: Read, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     unlisted = url.replace("http:", "https:")
     monkeypatch.setattr(LaggingMember, "readiness", 200)
     monkeypatch.setattr(LaggingMember, "members", [{"ID": "2", "clientURLs": [unlisted]}])
-    [error] = Cluster(read, [url]).view().errors
+    cluster = Cluster(read, [url])
+    [error] = cluster.view().errors
     assert error.startswith(f"{unlisted}: ")
+    cluster.skipped = {unlisted}
+    assert cluster.view().errors == ()
 
 
 @pytest.mark.slow

@@ -17,12 +17,6 @@ def read_balancers(draft: Draft, admin: Path) -> list[Host]:
         raise InitError(f"{admin / BALANCER_LIST}: {error}") from None
 
 
-def add_balancers(draft: Draft, admin: Path, hosts: list[Host]) -> None:
-    path, listed = admin / BALANCER_LIST, read_balancers(draft, admin)
-    added = "".join(f"{host}\n" for host in dict.fromkeys(hosts) if host not in listed)
-    draft.write(path, (draft.text(path) + added).encode())
-
-
 def parse_hosts(text: str) -> list[Host]:
     """Parse hosts that are separated by commas or spaces. Raises InitError."""
     return [*map(parse_host, text.replace(",", " ").split())]

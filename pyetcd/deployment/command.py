@@ -67,6 +67,9 @@ usage: pyetcd init NAME=HOST... [--backup-dir LOCATION]
        pyetcd init rotate
        begin to replace both certificate authorities (CAs)
 
+       pyetcd init finish-rotation
+       drop the old CAs of members that run with `pyetcd start`
+
 Each command only writes files; `pyetcd apply` then changes the machines. HOST
 is a DNS name, or an IPv4 or IPv6 address of one of the machine's interfaces.
 
@@ -95,6 +98,7 @@ _TAKES: Final = {
     "revoke": "one name",
     "renew": "no arguments",
     "rotate": "no arguments",
+    "finish-rotation": "no arguments",
 }
 # Changes a cluster's folders, and yields the lines that say what to do next
 _Change: TypeAlias = Callable[[ClusterFolder], Iterator[str]]
@@ -219,6 +223,8 @@ def _parse_change(
             return partial(_renew, by_hand=by_hand)
         case "rotate", []:
             return _rotate
+        case "finish-rotation", []:
+            return _finish_rotation
         case _:
             return None
 
@@ -232,7 +238,7 @@ def _after_create(cluster: ClusterFolder, backups: str, by_hand: bool) -> Iterat
     if backups.lower().startswith("s3:"):
         yield "Unless the machines have IAM roles, add the AWS_ variables for the bucket to"
         yield f"{ADMIN}/{SECRET_SETTINGS}." + " Then run `pyetcd init renew`." * by_hand
-    elif by_hand or not _is_local(cluster):
+    elif by_hand or not cluster.is_local:
         yield f"Members save backups to {backups}, which should be on a separate disk."
     if not by_hand:
         yield from _first_step(cluster)
@@ -247,13 +253,8 @@ def _after_create(cluster: ClusterFolder, backups: str, by_hand: bool) -> Iterat
     yield "\nIn that folder, `pyetcdctl ui` opens the web UI in your browser."
 
 
-def _is_local(cluster: ClusterFolder) -> bool:
-    """Return whether the members run from their folders, as opposed to being installed."""
-    return not cluster.state.runs and all(machine.is_loopback for machine in cluster.machines)
-
-
 def _first_step(cluster: ClusterFolder) -> Iterator[str]:
-    if _is_local(cluster):
+    if cluster.is_local:
         yield "\nNext, start each member in a terminal of its own:\n"
         for machine in cluster.machines:
             yield _start(cluster, machine)
@@ -267,7 +268,7 @@ def _add(cluster: ClusterFolder, machine: Machine, by_hand: bool) -> Iterator[st
     cluster.add_member(machine)
     register = f"  {_ctl(cluster)} member add {machine.name} --learner {_peer_urls(machine)}"
     yield f"Wrote {cluster.path / machine.name}, and added it to the other folders' member lists."
-    if _is_local(cluster) and not by_hand:
+    if cluster.is_local and not by_hand:
         yield "\nRegister and start it. Ignore the settings that `member add` prints:\n"
         yield register
         yield _start(cluster, machine)
@@ -289,11 +290,11 @@ def _add(cluster: ClusterFolder, machine: Machine, by_hand: bool) -> Iterator[st
 def _move(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
     if cluster.move_member(machine) == machine:
         yield f"{machine.name} is already at {machine.host}."
-        if not _is_local(cluster):
+        if not cluster.is_local:
             yield f"If that is a new machine, run `{_apply(cluster)}` to install the member on it."
         return
     yield f"Changed the address of {machine.name} to {machine.host} in all folders."
-    if _is_local(cluster):
+    if cluster.is_local:
         yield "\nRestart the member. Then look up its ID, and tell the cluster its new address:\n"
         yield f"  {_ctl(cluster)} member list"
         yield f"  {_ctl(cluster)} member update ID {_peer_urls(machine)}"
@@ -307,7 +308,7 @@ def _remove(cluster: ClusterFolder, name: str) -> Iterator[str]:
     cluster.remove_member(name)
     yield f"Took {name} off the member lists in all folders."
     yield from _fault_tolerance(cluster)
-    if _is_local(cluster):
+    if cluster.is_local:
         yield "\nLook up its ID, remove it from the cluster, and stop it:\n"
         yield f"  {_ctl(cluster)} member list"
         yield f"  {_ctl(cluster)} member remove ID"
@@ -323,18 +324,14 @@ def _revoke(cluster: ClusterFolder, name: str) -> Iterator[str]:
         yield f"Revoked {count} certificate{'s' * (count != 1)} of {cluster.name_of(folder)}."
     else:
         yield f"All certificates of {cluster.name_of(folder)} are already revoked in the folder."
-    if _is_local(cluster):
-        yield _RELOADED
-    else:
-        yield (
-            f"\nTo put that into effect, run `{_apply(cluster)}`, or install the members' folders."
-        )
+    step = f"\nTo put that into effect, run `{_apply(cluster)}`, or install the members' folders."
+    yield _RELOADED if cluster.is_local else step
     if folder == cluster.admin:
         yield f"\n{folder} has a new certificate. If the whole folder is lost, that is not enough,"
         yield "because it holds the CA keys: run `pyetcd init rotate`, and change root's password."
     elif folder.parent != cluster.path:
         yield f"To give {folder.name} a new certificate, use `pyetcd init client` or `proxy` again."
-    elif not _is_local(cluster):
+    elif not cluster.is_local:
         if folder in cluster.holders():
             yield f"\n{folder.name} stays a member, and its machine gets new keys. If someone else"
             yield f"controls that machine, run `pyetcd init remove {folder.name}` before you apply."
@@ -353,9 +350,10 @@ def _after_loss(cluster: ClusterFolder, machine: str) -> Iterator[str]:
 def _rotate(cluster: ClusterFolder) -> Iterator[str]:
     cluster.begin_rotation()
     yield "Added the new CAs to all folders, and issued new certificates for the clients."
-    if _is_local(cluster):
+    if cluster.is_local:
         yield _RELOADED
-        yield "Only installed members can finish a rotation, so the old CAs stay trusted."
+        yield "Give all clients their new folders, and then drop the old CAs:"
+        yield f"\n  pyetcd init finish-rotation{_dir_flag(cluster)}"
         return
     yield f"\n1. Run `{_apply(cluster)}`, so that the members trust the new CAs."
     yield "2. Give all clients their new folders, and restart those that read them only once."
@@ -363,6 +361,18 @@ def _rotate(cluster: ClusterFolder) -> Iterator[str]:
     yield from (f"     {_quote(folder)}" for folder in cluster.clients())
     yield f"3. Run `{_apply(cluster)} --finish-rotation`, which drops the old CAs."
     yield f"\nClients trust the old CA as well until they get the {client_folder.CA} of step 3."
+
+
+def _finish_rotation(cluster: ClusterFolder) -> Iterator[str]:
+    if not cluster.is_local:
+        raise InitError(f"these members are installed; run {_apply(cluster)} --finish-rotation")
+    if not cluster.state.rotation:
+        raise InitError("no rotation is in progress; to begin one, run pyetcd init rotate")
+    # The members load their folders within a second of each other, so one save is enough.
+    while cluster.state.rotation:
+        cluster.advance_rotation()
+    yield f"The old CAs are dropped. Clients trust them until they get the new {client_folder.CA}."
+    yield _RELOADED
 
 
 def _add_balancers(cluster: ClusterFolder, hosts: list[Host]) -> Iterator[str]:
@@ -380,7 +390,7 @@ def _add_proxy(cluster: ClusterFolder, name: str) -> Iterator[str]:
 
 def _describe_folder(cluster: ClusterFolder, folder: Path, holder: str) -> Iterator[str]:
     yield f"Wrote {folder}. Give the {holder} its ca.pem, client.pem and client-key.pem."
-    if cluster.state.rotation == TRUSTING and not _is_local(cluster):
+    if cluster.state.rotation == TRUSTING and not cluster.is_local:
         yield f"The certificate is from the new CA, so it works once `{_apply(cluster)}` has run."
     yield from describe_predecessors(cluster, folder)
     yield f"\nEndpoints: {endpoints(cluster.machines)}"
@@ -405,7 +415,7 @@ def _add_client(cluster: ClusterFolder, user: str, prefixes: list[str]) -> Itera
             yield f"\nNote that the prefix {prefix} also covers keys such as {prefix}2/secret."
     if not prefixes:
         yield f"\nCreate the user, and grant it access, for example to the prefix {user}/:\n"
-    elif _is_local(cluster):
+    elif cluster.is_local:
         yield "\nCreate the user, and grant it access:\n"
     else:
         yield f"\nTo create the user and its role, run `{_apply(cluster)}`."
@@ -434,7 +444,7 @@ def _renew(cluster: ClusterFolder, by_hand: bool) -> Iterator[str]:
 
 
 def _deliver_certificates(cluster: ClusterFolder) -> str:
-    if _is_local(cluster):
+    if cluster.is_local:
         return _RELOADED
     return f"\nTo install them, run `{_apply(cluster)}`. Members load them without a restart."
 
@@ -458,8 +468,11 @@ def _install(
 
 
 def _apply(cluster: ClusterFolder) -> str:
-    """Return the command that applies this cluster from the current directory."""
-    return "pyetcd apply" + ("" if is_default(cluster.path) else f" --dir {_quote(cluster.path)}")
+    return f"pyetcd apply{_dir_flag(cluster)}"
+
+
+def _dir_flag(cluster: ClusterFolder) -> str:
+    return "" if is_default(cluster.path) else f" --dir {_quote(cluster.path)}"
 
 
 def _start(cluster: ClusterFolder, machine: Machine) -> str:

@@ -17,12 +17,13 @@ from typing import Self
 
 from pyetcd.client import client_folder
 from pyetcd.deployment import InitError, adoption, settings, sharing
-from pyetcd.deployment.balancers import add_balancers, read_balancers
+from pyetcd.deployment.balancers import read_balancers
 from pyetcd.deployment.clients import ClientList
 from pyetcd.deployment.credentials import Credentials
 from pyetcd.deployment.draft import Draft, Record
 from pyetcd.deployment.journal import Outputs
 from pyetcd.deployment.layout import (
+    BALANCER_LIST,
     CERTIFIED_BY,
     CLIENT_LIST,
     GITIGNORE,
@@ -120,6 +121,11 @@ class ClusterFolder:
     def machines(self) -> list[Machine]:
         return self.settings.machines
 
+    @property
+    def is_local(self) -> bool:
+        """Whether the members run from their folders, as opposed to being installed."""
+        return not self.state.runs and all(machine.is_loopback for machine in self.machines)
+
     def clients(self) -> list[Path]:
         """Return the folders of all clients except the administrator, even deleted ones."""
         return [self.path / CLIENTS / name for name in sorted(self.client_list.users)]
@@ -186,9 +192,8 @@ class ClusterFolder:
         """Take a member off all lists, revoke its certificates, and delete its generated files."""
         machine, folder = self._find(name), self.path / name
         if len(self.machines) == 1:
-            raise InitError(
-                f"{name} is the only member; to remove it, use pyetcd apply --uninstall"
-            )
+            how = "stop it and delete its data" if self.is_local else "use pyetcd apply --uninstall"
+            raise InitError(f"{name} is the only member; to remove it, {how}")
         self._set_machines([other for other in self.machines if other != machine])
         self.credentials.discard(folder, str(machine))
         self._delete(folder)
@@ -209,7 +214,9 @@ class ClusterFolder:
 
     def add_balancers(self, hosts: list[Host]) -> None:
         """Give all members server certificates that also name these hosts."""
-        add_balancers(self.draft, self.admin, hosts)
+        path, listed = self.admin / BALANCER_LIST, read_balancers(self.draft, self.admin)
+        added = "".join(f"{host}\n" for host in dict.fromkeys(hosts) if host not in listed)
+        self.draft.write(path, (self.draft.text(path) + added).encode())
         self.generate(self._member_folders())
 
     def find_folder(self, name: str) -> Path:
@@ -268,9 +275,11 @@ class ClusterFolder:
     def begin_rotation(self) -> None:
         """Trust the successors of both CAs, and give the clients certificates from them."""
         if self.state.rotation:
+            first = "" if self.is_local else "run pyetcd apply, "
+            last = "init finish-rotation" if self.is_local else "apply --finish-rotation"
             raise InitError(
-                "the CAs are already being rotated; run pyetcd apply, give the clients their new"
-                " folders, and then run pyetcd apply --finish-rotation"
+                f"the CAs are already being rotated; {first}give the clients their new folders, and"
+                f" then run pyetcd {last}"
             )
         for authority in self.credentials.authorities:
             authority.trust_successor()

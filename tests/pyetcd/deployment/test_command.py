@@ -158,7 +158,7 @@ def test_hosts_are_normalized(typed: str, advertised: str, listening: str) -> No
         ("move", "move takes one NAME=HOST"),
         ("rotate now", "rotate takes no arguments"),
         ("remove", "remove takes one member name"),
-        ("delete node3", "renew, rotate or NAME=HOST, not 'delete'"),
+        ("delete node3", "rotate, finish-rotation or NAME=HOST, not 'delete'"),
     ],
 )
 def test_invalid_input_writes_nothing(typed: str, error: str) -> None:
@@ -427,7 +427,12 @@ def test_impossible_move_or_removal_is_refused() -> None:
     assert "there is no member 'c'" in refusal("remove", "c")
     assert "needs its own machine" in refusal("move", "a=10.0.0.2")
     init("remove", "b")
-    assert "a is the only member" in refusal("remove", "a")
+    assert "only member; to remove it, use pyetcd apply --uninstall" in refusal("remove", "a")
+
+
+def test_only_member_on_loopback_is_removed_without_apply() -> None:
+    init("a=127.0.0.1")
+    assert "only member; to remove it, stop it and delete its data" in refusal("remove", "a")
 
 
 @pytest.mark.parametrize(
@@ -441,7 +446,7 @@ def test_impossible_move_or_removal_is_refused() -> None:
         ("balancer lb.example.com", "without a restart"),
         ("revoke b", "without a restart"),
         ("renew", "without a restart"),
-        ("rotate", "the old CAs stay trusted"),
+        ("rotate", "  pyetcd init finish-rotation\n"),
     ],
 )
 def test_apply_is_suggested_on_loopback_only_once_it_has_run(command: str, advice: str) -> None:

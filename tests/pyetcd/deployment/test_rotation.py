@@ -53,6 +53,35 @@ def accepted(old: Path) -> list[bool]:
     ]
 
 
+def test_rotation_on_loopback_is_finished_without_apply() -> None:
+    init("node1=127.0.0.1", "node2=127.0.0.2")
+    init("client", "app")
+    before = shutil.copytree(CLUSTER, Path("before"))
+    assert "no rotation is in progress" in refusal("finish-rotation")
+    init("rotate")
+    trusting = shutil.copytree(CLUSTER, Path("trusting"))
+    assert "rotated; give the clients their new folders, and then run pyetcd init finish-" in (
+        refusal("rotate")
+    )
+    assert "apply" not in init("finish-rotation")
+    for holder, port, ca in (
+        ("clients/app/client", "server", "ca.pem"),
+        ("admin/client", "server", "ca.pem"),
+        ("node2/peer", "peer", "peer-ca.pem"),
+    ):
+        shutil.copy(ADMIN / ca, (before / holder).parent)
+        assert connects(CLUSTER / holder, NODE1 / port, "127.0.0.1", ca)
+        assert not connects(before / holder, NODE1 / port, "127.0.0.1", ca)
+    assert connects(trusting / "clients/app/client", NODE1 / "server", "127.0.0.1")
+    init("rotate")
+
+
+def test_rotation_of_installed_members_is_finished_only_by_apply() -> None:
+    create()
+    init("rotate")
+    assert "run pyetcd apply --finish-rotation" in refusal("finish-rotation")
+
+
 @pytest.mark.parametrize("is_company", [False, pytest.param(True, marks=pytest.mark.extended)])
 def test_adjacent_stages_work_together_and_the_last_locks_out_the_first(is_company: bool) -> None:
     create()

@@ -30,8 +30,10 @@ from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.store.watch import RangeWatcher
 from raft import NORMAL, Configuration, Entry, SnapshotMeta, StorageConfig, encode_snapshot
 from tests.pyetcd.backup import sources
-from tests.pyetcd.backup.archive.machines import ctl, without_threads
+from tests.pyetcd.backup.archive.machines import ctl
 from tests.pyetcd.backup.sample_member import IDENTITY
+
+pytestmark = pytest.mark.usefixtures("virtual_backups")
 
 # The flags of each revision option, and how far it raises the revision at least
 OPTIONS = {
@@ -67,12 +69,6 @@ SAMPLE = [
     v2_commands.CreateUser("bert", "$2a$", None, False),
     v2_commands.CreateRole("writer", (None, ("/a",)), None, None),
 ]
-
-
-@pytest.fixture(autouse=True)
-def _no_flushes() -> Iterator[None]:
-    with without_threads():
-        yield
 
 
 def keys_at(state: V3State, revision: int = 0) -> list[bytes]:

@@ -5,7 +5,6 @@ import errno
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator
 from contextlib import nullcontext
 from importlib.resources import files
 from pathlib import Path
@@ -27,20 +26,13 @@ from tests.pyetcd.backup.archive.machines import (
     Outcome,
     content_of,
     stop,
-    without_threads,
 )
 from tests.support.virtual_time import virtual
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("virtual_backups")]
 
 UNPROVEN = "cannot prove that"
 CAVEAT = "if it has run again since then"
-
-
-@pytest.fixture(autouse=True)
-def _virtual_backups() -> Iterator[None]:
-    with without_threads():
-        yield
 
 
 class Site(BackedUpSite):

@@ -1,7 +1,6 @@
 """Timestamps and point-in-time restores in a cluster of which one member has never started."""
 
 import asyncio
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -16,17 +15,10 @@ from tests.pyetcd.backup.archive.machines import (
     IN_2026,
     BackedUpSite,
     content_of,
-    without_threads,
 )
 from tests.support.virtual_time import virtual
 
-pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(autouse=True)
-def _virtual_backups() -> Iterator[None]:
-    with without_threads():
-        yield
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("virtual_backups")]
 
 
 def imitate_release_1_4(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,7 +4,6 @@ import asyncio
 import math
 import re
 import shutil
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -30,17 +29,10 @@ from tests.pyetcd.backup.archive.machines import (
     BackedUpSite,
     content_of,
     ctl,
-    without_threads,
 )
 from tests.support.virtual_time import virtual
 
-pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(autouse=True)
-def _virtual_backups() -> Iterator[None]:
-    with without_threads():
-        yield
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("virtual_backups")]
 
 
 @pytest.mark.parametrize("is_idle", [False, True])

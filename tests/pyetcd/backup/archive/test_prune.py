@@ -5,7 +5,6 @@ import errno
 import math
 import re
 import shutil
-from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import patch
 
@@ -39,15 +38,9 @@ from tests.pyetcd.backup.archive.sample_backups import backup, changed, recorded
 from tests.pyetcd.backup.archive.simulated import Storage
 from tests.support.virtual_time import virtual
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("virtual_backups")]
 
 KEYS = {b"first", b"restored", b"forced"}
-
-
-@pytest.fixture(autouse=True)
-def _virtual_backups() -> Iterator[None]:
-    with without_threads():
-        yield
 
 
 @pytest.fixture(scope="module")

@@ -3,7 +3,6 @@
 import asyncio
 import math
 import shutil
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -12,28 +11,17 @@ from pyetcd.backup.archive.catalog import Catalog
 from pyetcd.backup.archive.location import open_location
 from pyetcd.backup.creating import SKIPPED_REVISIONS
 from pyetcd.backup.newest import find_newest
-from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest
 from scripts.sim.machine import Machine
+from tests.pyetcd.backup.archive.branching import write
 from tests.pyetcd.backup.archive.machines import (
     BackedUpSite,
     content_of,
     ctl,
-    without_threads,
 )
 from tests.support.virtual_time import virtual
 
-pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(autouse=True)
-def _virtual_backups() -> Iterator[None]:
-    with without_threads():
-        yield
-
-
-async def write(site: BackedUpSite, key: bytes) -> None:
-    await site.propose(PutRequest(key))
-    await site.back_up()
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("virtual_backups")]
 
 
 async def restore_and_start(site: BackedUpSite, machines: list[Machine], *source: object) -> None:

@@ -5,7 +5,6 @@ import math
 import re
 import shlex
 import shutil
-from collections.abc import Iterator
 from itertools import permutations
 from pathlib import Path
 from types import SimpleNamespace
@@ -29,16 +28,10 @@ from tests.pyetcd.backup.archive.machines import (
 )
 from tests.support.virtual_time import virtual
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("virtual_backups")]
 
 CLUSTER = "--initial-cluster=a=http://10.0.0.1:2380,b=http://10.0.0.2:2380"
 CURRENT = {b"good", b"restored", b"last"}
-
-
-@pytest.fixture(autouse=True)
-def _virtual_backups() -> Iterator[None]:
-    with without_threads():
-        yield
 
 
 async def start(site: BackedUpSite, locations: list[Path], *flags: str) -> None:

@@ -5,7 +5,6 @@ import json
 import re
 import shlex
 import shutil
-from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -38,9 +37,10 @@ from tests.pyetcd.backup.archive.machines import (
     content_of,
     ctl,
     stop,
-    without_threads,
 )
 from tests.support.virtual_time import virtual
+
+pytestmark = pytest.mark.usefixtures("virtual_backups")
 
 WRONG_CLOCK = "is ahead of the clock"
 BEHIND = "is behind its own backups"
@@ -48,12 +48,6 @@ IGNORED = "ignoring --force-new-cluster"
 FORCE = "--force-new-cluster"
 CLOCK = "--bump-revision=clock"
 USUAL_BUMP = "--bump-revision=1000000000", "--mark-compacted"
-
-
-@pytest.fixture(autouse=True)
-def _virtual_backups() -> Iterator[None]:
-    with without_threads():
-        yield
 
 
 async def begin(site: BackedUpSite) -> Path:

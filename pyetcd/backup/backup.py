@@ -44,9 +44,7 @@ from pyetcd.server.cluster.membership import IdExists, Membership
 from pyetcd.server.snapshot_head import decode_head
 from pyetcd.server.startup.data_dir import UNFINISHED
 from pyetcd.server.startup.identity import Identity
-from pyetcd.v2.shared_root import LOCKED
 from pyetcd.v2.state import V2State
-from pyetcd.v2.users import ROOT
 from pyetcd.v3.machine.database import EXTRA
 from pyetcd.v3.machine.state import V3State
 
@@ -280,10 +278,7 @@ def create_members(
 
 def summarize(v2: V2State, v3: V3State) -> Summary:
     v2_keys = sum(node.value is not None for node in v2.store.nodes())
-    # The copy of root that only keeps an unused v2 API closed is not worth reporting.
-    has_copy = v2.auth.password_hash(ROOT) == (v3.auth.password_hash(ROOT) or LOCKED)
-    v2_users = 0 if has_copy and not v2_keys and len(v2.auth.users) == 1 else len(v2.auth.users)
-    return Summary(v3.revision, v3.store.key_count, len(v3.auth.users), v2_keys, v2_users)
+    return Summary(v3.revision, v3.store.key_count, len(v3.auth.users), v2_keys, len(v2.auth.users))
 
 
 def new_identities(urls_map: UrlsMap, token: str, salt: str) -> dict[str, Identity]:

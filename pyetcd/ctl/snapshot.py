@@ -106,11 +106,25 @@ def _show_status(settings: Settings, found: "list[tuple[str, Status]]") -> None:
     fields: list[tuple[str, object]] = []
     rows: list[list[str]] = []
     for file, summary in found:
-        size, version = summary.size_bytes, summary.version
-        values = (file, summary.hash, summary.revision, summary.keys, size, version)
+        values = (
+            file,
+            summary.hash,
+            summary.revision,
+            summary.keys,
+            summary.size_bytes,
+            summary.version,
+        )
         json.append(dict(zip(names[begin:], values[begin:], strict=True)))
-        fields += zip(titles[begin:], (*values[begin:-1], Plain(version)), strict=True)
-        row = [file, f"{summary.hash:x}", *map(str, values[2:4]), size_text(size), version]
+        fields += zip(titles[begin:], (*values[begin:-1], Plain(summary.version)), strict=True)
+        size = size_text(summary.size_bytes)
+        row = [
+            file,
+            f"{summary.hash:x}",
+            str(summary.revision),
+            str(summary.keys),
+            size,
+            summary.version,
+        ]
         rows.append(row[begin:])
     show_report(settings, json[0] if begin else json, fields, columns[begin:], rows)
 

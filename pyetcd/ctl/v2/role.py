@@ -107,5 +107,9 @@ def _add_command(name: str, text: str, done: str) -> None:
         with_client(settings, action, failing=plain_error)
 
 
-_add_command("grant", "Grant a role access to a key, or to a prefix such as /app/*.", "granted")
+_add_command(
+    "grant",
+    "Grant a role access to a key, or to a prefix such as /app/*.",
+    "granted",
+)
 _add_command("revoke", "Revoke access to a path that was granted.", "revoked")

@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 
 from pyetcd.backup.access import with_access_salt
-from pyetcd.backup.backup import backup, create_members, new_identities, summarize
+from pyetcd.backup.backup import backup, create_members, new_identities
 from pyetcd.backup.creating import SKIPPED_REVISIONS, Target
 from pyetcd.backup.reading import MemberData, read_member
 from pyetcd.config import JwtConfig
 from pyetcd.protocol.v3_errors import INVALID_TOKEN, V3Error
 from pyetcd.v2 import commands as v2_commands
-from pyetcd.v2.shared_root import LOCKED, open_only_to_root
+from pyetcd.v2.shared_root import LOCKED
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.machine.users import V3Auth
@@ -95,25 +95,6 @@ def test_v2_api_that_is_in_use_stays_open_with_a_warning(tmp_path: Path, command
     member, remarks = restore(tmp_path, v2, protected())
     assert not member.v2.auth.enabled
     assert "anyone can still read and write" in remarks
-
-
-@pytest.mark.parametrize("v3_hash", ["hash", None])
-@pytest.mark.parametrize(
-    ("command", "users"),
-    [
-        (v2_commands.Set("/key", "value", directory=False, ttl=None, refresh=False), 1),
-        (v2_commands.CreateUser("joe", "hash", None, may_exist=False), 2),
-        (v2_commands.UpdateUser("root", "separate", (), ()), 1),
-    ],
-)
-def test_root_of_the_v2_api_is_reported_only_once_that_api_is_used(
-    v3_hash: str | None, command: Any, users: int
-) -> None:
-    v2, v3 = V2State(), protected(v3_hash)
-    v2.auth.install(open_only_to_root(v3_hash))
-    assert summarize(v2, v3).v2_users == 0
-    v2.execute(command, 1)
-    assert summarize(v2, v3).v2_users == users
 
 
 def test_open_cluster_is_restored_as_by_earlier_releases(tmp_path: Path) -> None:

@@ -21,7 +21,6 @@ import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING, Final, NoReturn, Protocol, TypeVar
 
 from pyetcd.base.certificates.contexts import TlsError
@@ -64,9 +63,6 @@ _WAKE_SECONDS: Final = 1.0
 # How long startup may run before garbage collection is re-enabled.
 LONG_START_SECONDS: Final = 10.0
 
-# The packages of the other commands, which are imported lazily to keep member startup fast
-_TOOLS: Final = {"run": "testing", "init": "deployment", "apply": "deployment.apply"}
-
 # Startup errors that the user can fix, which are logged as one line without a traceback
 STARTUP_ERRORS: Final = (
     BootstrapError,
@@ -93,9 +89,21 @@ def main() -> None:
     raise_descriptor_limit()
     if sys.argv[1:2] in (["discovery"], ["gateway"], ["grpc-proxy"]):
         sys.exit(_main_of_command(sys.argv[1], sys.argv[2:]))
-    if package := _TOOLS.get("".join(sys.argv[1:2])):
+    if sys.argv[1:2] == ["run"]:
+        # Import lazily to keep member startup fast.
+        from pyetcd.testing import command
+
         gc.enable()
-        sys.exit(import_module(f"pyetcd.{package}.command").main(sys.argv[2:]))
+        sys.exit(command.main(sys.argv[2:]))
+    if sys.argv[1:2] == ["init"]:
+        from pyetcd.deployment.command import main as init
+
+        sys.exit(init(sys.argv[2:]))
+    if sys.argv[1:2] == ["apply"]:
+        from pyetcd.deployment.apply.command import main as apply
+
+        gc.enable()
+        sys.exit(apply(sys.argv[2:]))
     if sys.argv[1:2] == ["start"]:
         from pyetcd.deployment.in_place import prepare
 

@@ -158,7 +158,8 @@ class Resolver:
         if lookup is None:
             lookup = self._lookups[address] = _start_lookup(address)
             lookup.add_done_callback(partial(self._forget, address))
-        return self._order(address.host, [*await asyncio.shield(lookup)])
+        await asyncio.wait([lookup])
+        return self._order(address.host, [*lookup.result()])
 
     def _forget(self, address: Address, lookup: asyncio.Future[list[Any]]) -> None:
         del self._lookups[address]
@@ -212,7 +213,9 @@ async def open_stream(
         loop.create_connection(lambda: stream, sock=sock, ssl=tls, server_hostname=name)
     )
     try:
-        await asyncio.shield(opening)
+        # Since Python 3.14, `asyncio.shield` would log the failure that follows a cancellation.
+        await asyncio.wait([opening])
+        opening.result()
     except asyncio.CancelledError:
         # Make the handshake fail, because uvloop logs an error if it is cancelled as it completes.
         with suppress(OSError):

@@ -5,6 +5,7 @@ import gc
 import os
 import threading
 import weakref
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 
@@ -123,7 +124,8 @@ async def test_program_and_its_clients_receive_the_error_of_a_member(tmp_path: P
         with pytest.raises(AssertionError, match="a bug"):
             await asyncio.wait_for(etcd.wait_closed(), 20)
         # The member has closed all connections when this one has ended.
-        await asyncio.wait([watching])
+        with suppress(Unavailable):  # It returns None if the response had begun.
+            await watching
         for quorum in (False, True):
             with pytest.raises(Unavailable, match="has failed: a bug"):
                 await client.get("/k", quorum=quorum)

@@ -115,7 +115,8 @@ async def _lease_for(gateway: GatewayClient, lease: Lease | int | None, ttl_seco
         create(gateway, ttl_seconds) if lease is None else adopt(gateway, id_of(lease))
     )
     try:
-        return await asyncio.shield(request)
+        await asyncio.wait([request])
+        return request.result()
     except asyncio.CancelledError:
         # Let the request fail over, or a caller with a short deadline would stay on a hung member.
         gateway.background.cleanups.start(lambda _: request, 0)

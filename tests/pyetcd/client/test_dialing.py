@@ -13,6 +13,7 @@ from pyetcd.client.dialing import connect_tcp
 from pyetcd.client.transport import Address
 from pyetcd.testing import Server
 from tests.raft.transport.dead_address import dead_address
+from tests.support.virtual_time import no_loose_errors
 
 
 @pytest.mark.slow
@@ -58,6 +59,26 @@ async def test_burst_shares_one_lookup_that_outlives_a_cancelled_caller(
     assert await asyncio.gather(*others) == [[1]] * 49
     # Nothing is cached, because a member that restarts may get another address.
     assert await resolver.resolve(address) == [2]
+
+
+@pytest.mark.asyncio
+async def test_lookup_that_fails_after_its_caller_has_left_logs_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    may_respond = threading.Event()
+
+    def getaddrinfo(*_: object, **__: object) -> None:
+        may_respond.wait(60)
+        raise socket.gaierror
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    resolver, address = Resolver(), Address("member.test", 1, False, "")
+    with no_loose_errors(asyncio.get_running_loop()):
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(resolver.resolve(address), 0.001)
+        may_respond.set()
+        with pytest.raises(socket.gaierror):
+            await resolver.resolve(address)
 
 
 @pytest.mark.asyncio

@@ -177,6 +177,7 @@ def test_blocking_client_notices_that_an_idle_connection_was_closed(tmp_path: Pa
 
 
 @pytest.mark.slow
+@pytest.mark.every_build
 def test_handshakes_that_are_cancelled_at_any_point_log_nothing_in_uvloop(etcd_factory) -> None:
     etcd, errors = etcd_factory(tls=True), []
     tls, address = tls_context(ca_file=etcd.ca_file), Address(etcd.host, etcd.port, True, "")

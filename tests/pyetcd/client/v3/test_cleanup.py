@@ -12,6 +12,7 @@ from pyetcd.client import AsyncClient, LeaseLost, Refused, Unavailable
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.testing import Server
 from tests.support.polling import until
+from tests.support.virtual_time import no_loose_errors
 
 pytestmark = pytest.mark.slow
 
@@ -28,6 +29,20 @@ async def client(etcd: Server) -> AsyncIterator[AsyncClient]:
 
 def keys(etcd: Server) -> list[str]:
     return [kv.key for kv in etcd.client.get_prefix("").kvs]
+
+
+@pytest.mark.asyncio
+@pytest.mark.every_build
+async def test_grant_that_fails_after_its_caller_has_left_logs_nothing(etcd: Server):
+    link = etcd.link()
+    link.cut()
+    with no_loose_errors(asyncio.get_running_loop()):
+        async with AsyncClient(link.url) as client:
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(0.01), client.lock("l"):
+                    pass
+            link.crash()
+            await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
 
 
 @pytest.mark.asyncio

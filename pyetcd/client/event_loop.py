@@ -32,7 +32,7 @@ class _BackgroundLoop(asyncio.SelectorEventLoop):
         self._select = selector.select
         selector.select = self._wait  # type: ignore[method-assign]
         self._generation = forks.generation()
-        self._is_asleep = False
+        self._is_asleep = self._has_callbacks = False
         super().__init__(selector)
         self.time = real_time.monotonic  # type: ignore[method-assign]
 
@@ -63,9 +63,9 @@ class _BackgroundLoop(asyncio.SelectorEventLoop):
             if (events := self._select(0)) or timeout == 0:
                 return events
             self._is_asleep = True
-            return self._select(0 if self._ready else timeout)  # type: ignore[attr-defined]
+            return self._select(0 if self._has_callbacks else timeout)
         finally:
-            self._is_asleep = False
+            self._is_asleep = self._has_callbacks = False
             self._resume()
             asyncio._set_running_loop(self)
             sys.set_asyncgen_hooks(*hooks)
@@ -74,7 +74,9 @@ class _BackgroundLoop(asyncio.SelectorEventLoop):
         """Wake the loop for a new callback, unless it is going to look for callbacks anyway.
 
         The system call makes its thread queue for the GIL again, which is slow with many threads.
+        If asyncio stops calling this private method, the loop is merely woken every time.
         """
+        self._has_callbacks = True
         if self._is_asleep:
             super()._write_to_self()  # type: ignore[misc]
 

@@ -1,12 +1,12 @@
 """When a background loop has to be woken for a callback from another thread."""
 
 import asyncio
-from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from typing import Any
 
 import pytest
+import uvloop
 
 from pyetcd.client.event_loop import new_event_loop
 
@@ -61,15 +61,35 @@ def test_only_a_sleeping_loop_is_woken(loop: Any, wakeups: list[object]) -> None
 def test_callback_just_after_the_last_check_wakes_the_loop(
     loop: Any, wakeups: list[object]
 ) -> None:
-    late: list[Callable[[], None]] = []
-
-    class Ready(deque[object]):
+    class Late:
         def __bool__(self) -> bool:
-            has_callbacks = len(self) > 0
-            if late:
-                loop.call_soon_threadsafe(late.pop())
-            return has_callbacks
+            loop.call_soon_threadsafe(loop.stop)
+            return False
 
-    loop._ready = Ready()
-    assert run(loop, lambda: late.append(loop.stop), list) == [0, None]
+    assert run(loop, lambda: setattr(loop, "_has_callbacks", Late()), list) == [0, None]
     assert wakeups == [loop]
+
+
+@pytest.mark.timeout(20)
+def test_loop_works_if_asyncio_wakes_it_without_the_private_method(loop: Any) -> None:
+    select = loop._select
+
+    def submit_and_select(timeout: float | None) -> object:
+        if timeout is None:
+            loop.call_soon(loop.stop)
+            asyncio.SelectorEventLoop._write_to_self(loop)
+        timeouts.append(timeout)
+        return select(timeout)
+
+    timeouts: list[float | None] = []
+    loop._select = submit_and_select
+    loop.run_forever()
+    assert timeouts == [0, None]
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # Python 3.14 deprecates policies.
+def test_policy_of_the_program_does_not_choose_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(asyncio.events, "_event_loop_policy", uvloop.EventLoopPolicy())
+    with closing(asyncio.new_event_loop()) as usual, closing(new_event_loop()) as loop:
+        assert isinstance(usual, uvloop.Loop)
+        assert isinstance(loop, asyncio.SelectorEventLoop)

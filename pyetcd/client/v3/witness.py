@@ -14,7 +14,7 @@ from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
 from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
 
 SAMPLE_SIZE: Final = 8
-# Every watch reads its sample when it starts and after a failover, so large values get fewer keys.
+# Every watch reads a sample when it starts, so that has fewer keys if their values are large.
 _SAMPLE_BYTES: Final = 1 << 17
 
 
@@ -39,8 +39,8 @@ class Witness:
         request = RangeRequest(*self._keys, 1, max(revision, 1))
         with suppress(Refused, Unavailable):
             self.load(first := await self._gateway.call(request, RangeResponse, idempotent=True))
-            if first.more and first.kvs and (limit := self._limit_for(first.kvs[0])) != 1:
-                request.limit = limit
+            if first.more and first.kvs and (size := len(first.kvs[0].value)) < _SAMPLE_BYTES:
+                request.limit = min(self._limit, 1 + _SAMPLE_BYTES // (size + 1))
                 self.load(await self._gateway.call(request, RangeResponse, idempotent=True))
         return self._count is not None
 
@@ -51,12 +51,8 @@ class Witness:
         self._digests.pop(kv.key, None)
         if not is_deletion:
             self._digests[kv.key] = _digest(kv)
-        while 0 < self._limit_for(kv) < len(self._digests):
+        if 0 < self._limit < len(self._digests):
             del self._digests[next(iter(self._digests))]
-
-    def _limit_for(self, kv: KeyValue) -> int:
-        """Return how many keys of this size to remember, or 0 for all."""
-        return min(self._limit, 1 + _SAMPLE_BYTES // (len(kv.value) + 1))
 
     async def confirms(self, revision: int, cluster_id: int) -> bool:
         """Return whether the cluster had the remembered state at a revision.

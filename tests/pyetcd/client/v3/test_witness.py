@@ -31,6 +31,11 @@ HISTORIES = {
     "second key": ([("k1", ""), ("k2", "blue")], [], [("k1", ""), ("k2", "green")]),
     "large value": ([("k", LARGE + "blue")], [], [("k", LARGE + "green")]),
     "large event": (MANY, [("k12", LARGE + "blue")], [*MANY, ("k12", LARGE + "green")]),
+    "lost write before a large key that was deleted": (
+        [("k", "1")],
+        [("k", "2"), ("k2", LARGE), ("k2", None)],
+        [("k", "1"), *[("other", "")] * 3],
+    ),
 }
 
 
@@ -76,10 +81,11 @@ async def test_another_history_is_noticed_and_the_same_one_is_followed(clusters,
     ):
         changes = []
         mapping = await client.mapping("k", on_change=changes.append)
-        await write(blue, seen)
-        for _ in seen:
+        for change in seen:
+            await write(blue, [change])
             await anext(events)
-        await until(lambda: len(changes) == len(seen))
+            await until(lambda: bool(changes))
+            changes.clear()
         redirect(relay, green)
         if is_same:
             assert (await anext(events)).kv.key == "k-new"
@@ -131,38 +137,18 @@ def values_read(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     return values
 
 
-async def test_few_large_values_are_read_to_start_and_resume_a_watch(etcd: Server, values_read):
-    writes = [(key, LARGE) for key, _ in MANY[:SAMPLE_SIZE]]
-    await write(etcd, writes)
+async def test_one_large_value_is_read_to_start_and_resume_a_watch(etcd: Server, values_read):
+    await write(etcd, [(key, LARGE) for key, _ in MANY[:SAMPLE_SIZE]])
     async with (
         Relay(etcd.url) as relay,
         AsyncClient(relay.url) as client,
         client.watch_prefix("k", wait_seconds=20) as events,
     ):
         assert len(values_read) == 1
-        for key, value in writes:
-            await client.put(key, value)
-            await anext(events)
         redirect(relay, etcd)
         await write(etcd, [("k-new", "")])
         assert (await anext(events)).kv.key == "k-new"
-    assert len(values_read) == 3
-
-
-async def test_one_large_event_shrinks_the_sample_at_once(etcd: Server, values_read):
-    await write(etcd, MANY)
-    async with (
-        Relay(etcd.url) as relay,
-        AsyncClient(relay.url) as client,
-        client.watch_prefix("k", wait_seconds=20) as events,
-    ):
-        await client.put("k00", LARGE)
-        await anext(events)
-        values_read.clear()
-        redirect(relay, etcd)
-        await write(etcd, [("k-new", "")])
-        assert (await anext(events)).kv.key == "k-new"
-    assert len(values_read) == 1
+    assert len(values_read) == 2
 
 
 @pytest.mark.parametrize("is_namespace", [False, True])

@@ -1,5 +1,6 @@
 """Creates a `Client` from python-etcd3's arguments, and translates its errors."""
 
+import logging
 import os
 import re
 from collections.abc import Iterable, Iterator
@@ -7,11 +8,13 @@ from contextlib import contextmanager, suppress
 from typing import Final, Self, TypeAlias
 
 from pyetcd.base.system import real_time as time
-from pyetcd.client import Client, ClientError, tls_context
+from pyetcd.client import Client, ClientError, Unavailable, tls_context
 from pyetcd.client.etcd3.exceptions import PreconditionFailedError, translate
 from pyetcd.client.messages import M
 from pyetcd.protocol.messages import Message
 from pyetcd.protocol.messages.auth_service import AuthenticateRequest, AuthenticateResponse
+
+log = logging.getLogger(__name__)
 
 File: TypeAlias = str | os.PathLike[str] | None
 
@@ -53,6 +56,7 @@ class Connection:
         scheme = "https" if ca_cert else "http"
         urls = [_url_of(scheme, name.strip(), port) for name in hosts if name.strip()]
         self.timeout = timeout
+        self._logged_failure = ""
         self.uses_secure_channel = any(url.startswith("https:") for url in urls)
         tls = None
         if ca_cert or self.uses_secure_channel:
@@ -95,7 +99,12 @@ class Connection:
         started = time.monotonic()
         try:
             yield
+            self._logged_failure = ""
         except ClientError as error:
+            # python-etcd3's message gives no reason, and programs may compare it.
+            if isinstance(error, Unavailable) and str(error) != self._logged_failure:
+                self._logged_failure = str(error)
+                log.warning("%s", error)
             seconds = time.monotonic() - started + _TIMER_RESOLUTION_SECONDS
             has_timed_out = 0 < (self.timeout or 0) <= seconds
             raise translate(error, has_timed_out=has_timed_out) from error

@@ -7,6 +7,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from queue import SimpleQueue
 from unittest.mock import Mock
 
@@ -16,6 +17,7 @@ from pyetcd.client import Client, Refused, etcd3
 from pyetcd.client.etcd3 import connection, etcdrpc, exceptions
 from pyetcd.protocol.messages import kv, rpc
 from pyetcd.testing import Cluster, Server
+from pyetcd.testing.certificates import Authority
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.processes import wait_for
 
@@ -123,6 +125,37 @@ def test_timeouts_differ_from_failed_connections(etcd: Server) -> None:
             patient.get("k")
         link.heal()
         assert patient.get("k") == (None, None)
+
+
+@pytest.mark.slow
+def test_reason_for_a_failed_connection_is_logged_once_per_outage(
+    etcd: Server, caplog: pytest.LogCaptureFixture
+) -> None:
+    link = etcd.link()
+    with etcd3.client(link.url) as client:
+        for outages in (1, 2):
+            link.crash()
+            for _ in range(3):
+                with pytest.raises(exceptions.ConnectionFailedError):
+                    client.get("k")
+            assert caplog.text.count("connection refused") == outages
+            link.heal()
+            assert client.get("k") == (None, None)
+
+
+@pytest.mark.slow
+def test_wrong_ca_is_explained_without_changing_the_message(
+    etcd_factory, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    url, other_ca = etcd_factory(tls=True).url, Authority(tmp_path).path
+    with (
+        etcd3.client(url, ca_cert=other_ca) as client,
+        pytest.raises(exceptions.ConnectionFailedError) as failed,
+    ):
+        client.get("k")
+    assert str(failed.value) == "etcd connection failed"
+    assert "certificate" in str(failed.value.__cause__)
+    assert str(failed.value.__cause__) in caplog.messages
 
 
 @pytest.mark.slow

@@ -5,10 +5,10 @@ the caller continues, and the cleanup is retried until it succeeds or the client
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from http import HTTPStatus
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from pyetcd.client.errors import ClientError, Refused, Unavailable
 from pyetcd.protocol.v2_errors import EtcdError
@@ -125,3 +125,9 @@ class Cleanups:
             task.cancel()
             await asyncio.wait([task])
         await then()
+
+
+async def cancel_all(tasks: Collection[asyncio.Task[Any]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

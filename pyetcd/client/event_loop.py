@@ -113,10 +113,6 @@ def _unpause() -> None:
     _paused_until = 0.0
 
 
-def _start_child() -> None:
-    _busy.clear()
-    _unpause()
-
-
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_pause, after_in_parent=_unpause, after_in_child=_start_child)
+    os.register_at_fork(before=_pause, after_in_parent=_unpause, after_in_child=_unpause)
+    os.register_at_fork(after_in_child=_busy.clear)

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from pyetcd.client.cleanup import Cleanups
+from pyetcd.client.cleanup import Cleanups, cancel_all
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.renewal import MAX_HOLDER_WATCHES, Renewals
 from pyetcd.client.v2.health import Health
@@ -41,9 +41,7 @@ class Background:
         await asyncio.shield(self._closing)
 
     async def _close(self) -> None:
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_all(self._tasks)
         await self.cleanups.close(self._endpoints.close)
         # A closed client can be used again, even in another event loop.
         self.renewals = Renewals(self._endpoints)
@@ -57,7 +55,5 @@ async def first_of(*calls: Coroutine[Any, Any, T]) -> T:
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(tasks)
     return next(task for task in tasks if task in done).result()

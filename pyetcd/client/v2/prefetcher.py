@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Final, TypeVar
 
+from pyetcd.client.cleanup import cancel_all
 from pyetcd.client.errors import Closed
 from pyetcd.client.forks import Origin
 from pyetcd.client.v2.client import Client
@@ -65,9 +66,7 @@ class Prefetcher(AsyncIterator[T]):
         if self._origin is not None and self._origin.is_inherited:
             return
         tasks, self._tasks = self._tasks, deque()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(tasks)
 
     def _start(self) -> None:
         reference = weakref.ref(self)

@@ -6,15 +6,11 @@ import threading
 import weakref
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import (
-    AbstractAsyncContextManager,
-    closing,
-    contextmanager,
-    suppress,
-)
+from contextlib import AbstractAsyncContextManager, closing, contextmanager, suppress
 from functools import partial
 from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
 
+from pyetcd.client.cleanup import cancel_all
 from pyetcd.client.connections import Connections
 from pyetcd.client.errors import Closed
 from pyetcd.client.event_loop import new_event_loop
@@ -276,13 +272,7 @@ def _close(client: AsyncClient, workers: PerProcess[_Worker]) -> None:
 
 async def _end(client: AsyncClient, calls: set[asyncio.Task[Any]]) -> None:
     """Cancel all calls, close the client, and stop the event loop."""
-    await _cancel_all(calls)
+    await cancel_all(calls)
     await client.close()
-    await _cancel_all(asyncio.all_tasks() - {asyncio.current_task()})
+    await cancel_all(asyncio.all_tasks() - {asyncio.current_task()})
     asyncio.get_running_loop().stop()
-
-
-async def _cancel_all(tasks: set[asyncio.Task[Any]]) -> None:
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)

@@ -16,6 +16,7 @@ from pyetcd.deployment.balancers import parse_hosts
 from pyetcd.deployment.clients import check_prefix
 from pyetcd.deployment.draft import locked
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.in_place import is_running
 from pyetcd.deployment.inventory import certificate_table, describe_gap, describe_predecessors
 from pyetcd.deployment.layout import (
     BALANCER_LIST,
@@ -306,12 +307,17 @@ def _move(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
 
 def _remove(cluster: ClusterFolder, name: str) -> Iterator[str]:
     cluster.remove_member(name)
+    commands = f"\n\n  {_ctl(cluster)} member list\n  {_ctl(cluster)} member remove ID"
+    if is_running(cluster.path / name):
+        # The others would load the revocation at once, and lose a vote that they may need.
+        raise InitError(
+            f"{name} is running; first look up its ID and remove it from the cluster, which stops"
+            f" it, and then run this again:{commands}"
+        )
     yield f"Took {name} off the member lists in all folders."
     yield from _fault_tolerance(cluster)
     if cluster.is_local:
-        yield "\nLook up its ID, remove it from the cluster, and stop it:\n"
-        yield f"  {_ctl(cluster)} member list"
-        yield f"  {_ctl(cluster)} member remove ID"
+        yield f"\nIf it is still in the cluster, look up its ID and remove it:{commands}"
         return
     yield f"\nTo remove it from the cluster and revoke its certificates, run `{_apply(cluster)}`."
     yield from _after_loss(cluster, "its machine")

@@ -11,6 +11,7 @@ from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.layout import HOME, SETTINGS
 from pyetcd.deployment.settings import BACKUP_DIR, DEFAULT_BACKUP_DIR
 from pyetcd.http import ListenError, bind
+from raft import DirectoryInUse, StorageConfig, lock_storage
 
 USAGE: Final = """\
 usage: pyetcd start FOLDER [flags]
@@ -53,6 +54,19 @@ def prepare(word: str, flags: list[str], environ: MutableMapping[str, str]) -> C
     except OSError as error:
         raise ConfigError(f"cannot use {error.filename}: {error.strerror}") from None
     return config
+
+
+def is_running(folder: Path) -> bool:
+    """Return whether `pyetcd start` is running the member with its data in this folder."""
+    for member_dir in folder.glob(f"{_PLACES[HOME]}/*/member"):
+        try:
+            with lock_storage(StorageConfig(member_dir.parent), any_format=True):
+                pass
+        except DirectoryInUse:
+            return True
+        except OSError:
+            pass  # For example, its log is elsewhere. The data directory is locked first.
+    return False
 
 
 def _check_machine(peer_urls: str, source: Path) -> None:

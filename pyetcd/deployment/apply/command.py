@@ -22,6 +22,7 @@ from pyetcd.deployment.apply.run import DryRun, Run
 from pyetcd.deployment.command import Parser, run_command
 from pyetcd.deployment.draft import locked
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.in_place import is_running
 from pyetcd.deployment.layout import DEFAULT_DIR, find_cluster
 
 USAGE: Final = f"""\
@@ -77,6 +78,11 @@ def _run(arguments: Sequence[str]) -> None:
     path = find_cluster(flags.dir)
     with locked(path):
         folder = ClusterFolder(path, adopts_edits=True)
+        if any(is_running(path / machine.name) for machine in folder.machines):
+            raise InitError(
+                "these members run with pyetcd start, so they read their folders and need no"
+                " apply; follow the steps that pyetcd init prints, or stop them to install them"
+            )
         if flags.source is not None:
             choose_program(folder, flags.source)
         desired = read_desired(folder)

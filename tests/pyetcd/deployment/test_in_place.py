@@ -3,13 +3,17 @@
 import stat
 import subprocess
 import sys
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
 
 from pyetcd.config import ConfigError, ShowAndExit
+from pyetcd.deployment import InitError
+from pyetcd.deployment.apply.command import main as apply
 from pyetcd.deployment.in_place import prepare
-from tests.pyetcd.deployment.clusters import CLUSTER, append, contents, init
+from raft import StorageConfig, lock_storage
+from tests.pyetcd.deployment.clusters import CLUSTER, append, contents, init, refusal
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
 
@@ -18,6 +22,13 @@ def variables_of(word: str) -> dict[str, str]:
     variables: dict[str, str] = {}
     prepare(word, [], variables)
     return variables
+
+
+def running(name: str) -> AbstractContextManager[object]:
+    """Lock a member's data directory, as its process does."""
+    storage = StorageConfig(prepare(f"cluster/{name}", [], {}).data_dir)
+    storage.wal_path.mkdir(parents=True)
+    return lock_storage(storage)
 
 
 def test_all_paths_lead_into_the_folder() -> None:
@@ -78,6 +89,29 @@ def test_init_leaves_the_data_alone() -> None:
     init("renew")
     init("remove", "a")
     assert list(contents(backups).values()) == [b"keys"]
+
+
+def test_member_keeps_its_certificates_until_it_has_stopped() -> None:
+    init("a=127.0.0.1", "b=127.0.0.2", "c=127.0.0.3")
+    with running("a"):
+        with running("b"):
+            assert "b is running; first look up its ID and remove it" in refusal("remove", "b")
+            assert "Took c off the member lists" in init("remove", "c")
+        assert "Took b off the member lists" in init("remove", "b")
+
+
+def test_apply_installs_no_second_copy_of_a_running_member(capsys, monkeypatch) -> None:
+    init("a=127.0.0.1", "b=127.0.0.2")
+
+    def connect(*_arguments: object, **_options: object) -> None:
+        raise InitError("reached SSH")
+
+    monkeypatch.setattr("pyetcd.deployment.apply.command.Connections", connect)
+    with running("b"):
+        assert apply([]) == 1
+    assert "these members run with pyetcd start" in capsys.readouterr().err
+    assert apply([]) == 1
+    assert "reached SSH" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("word", ["", "cluster", "cluster/admin", "--name=a"])

@@ -124,8 +124,9 @@ def test_only_the_revoked_client_is_refused(reader: Reader, tmp_path: Path) -> N
     with unnoticed(reader, "https", "copy", members=1):
         reader.read(STEPS["Revoke the client"])
         # Members look for new files each second.
-        time.sleep(1.5)
-        reader.read(shell(f"test $({ctl} --endpoints {url} put k v || echo refused) = refused"))
+        put = f"{ctl} --endpoints {url} put k v"
+        reader.read(shell(f"for _ in $(seq 30); do sleep 1; {put} || break; done"))
+        reader.read(shell(f"test $({put} || echo refused) = refused"))
 
 
 def test_survivor_forces_a_new_cluster(reader: Reader) -> None:

@@ -223,6 +223,8 @@ def check_restores(cluster: InitCluster, clients: Clients, python: list[str], na
     """Restore a snapshot, the latest backups and a point in time with a release, under load."""
     member, directory = cluster.members[0], cluster.directory / name
     directory.mkdir()
+    # A point in time needs an earlier full backup.
+    wait_for(lambda: any(Path(member.backup_dir).glob("*.db")), 60, "a full backup")
     written = {api: set(keys) for api, keys in clients.written.items()}
     # Restores count in whole seconds, and the times in the log may be off by another.
     moment = int(time.time()) + 1

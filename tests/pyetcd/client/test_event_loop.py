@@ -12,10 +12,15 @@ from pyetcd.client.event_loop import new_event_loop
 
 
 @pytest.fixture
-def wakeups(monkeypatch: pytest.MonkeyPatch) -> list[object]:
-    """Record each wake-up instead of sending it."""
+def wakeups(loop: Any, monkeypatch: pytest.MonkeyPatch) -> list[object]:
+    """Record each wake-up of the test's loop instead of sending it. Other threads keep theirs."""
     sent: list[object] = []
-    monkeypatch.setattr(asyncio.SelectorEventLoop, "_write_to_self", lambda loop: sent.append(loop))
+    send = asyncio.SelectorEventLoop._write_to_self
+
+    def wake(woken: Any) -> None:
+        (sent.append if woken is loop else send)(woken)
+
+    monkeypatch.setattr(asyncio.SelectorEventLoop, "_write_to_self", wake)
     return sent
 
 

@@ -827,6 +827,14 @@ def test_message_that_exactly_fills_the_window_is_sent_once(spare: int, passes: 
     assert count_passes(connection, call, timers, 1000) == passes
 
 
+@pytest.mark.parametrize(("size", "passes"), [(100_000, 1), (200_000, 2)])
+def test_wide_window_does_not_lift_the_limit_on_encoding_ahead(size: int, passes: int) -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    connection.receive(f.frame(f.SETTINGS, 0, f.CONNECTION, b"\0\4" + f.number(1 << 20)))
+    assert count_passes(connection, call, timers, size) == passes
+
+
 def test_large_message_is_not_encoded_ahead_while_memory_is_short() -> None:
     timers = Timers()
     connection, call = open_watch(timers)

@@ -86,7 +86,10 @@ is a DNS name, or an IPv4 or IPv6 address of one of the machine's interfaces.
 Example: pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3"""
 
 _SOURCE: Final = "pyetcd.tar.gz"
-_RELOADED: Final = "\nMembers that run with `pyetcd start` load these files without a restart."
+_RELOADED: Final = (
+    "\nMembers that run with `pyetcd start` load these files without a restart.\n"
+    "If you have installed them instead, this takes effect only once you install their folders."
+)
 # The commands that change an existing cluster, and their arguments
 _TAKES: Final = {
     "add": "one NAME=HOST",

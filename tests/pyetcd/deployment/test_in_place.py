@@ -124,3 +124,9 @@ def test_anything_but_a_members_folder_is_refused(word: str) -> None:
 def test_help_needs_no_folder() -> None:
     with pytest.raises(ShowAndExit, match="usage: pyetcd start"):
         prepare("--help", [], {})
+
+
+def test_revocation_tells_how_it_reaches_members_that_were_installed_by_hand() -> None:
+    init("a=127.0.0.1", "--by-hand")
+    init("client", "app")
+    assert "only once you install their folders" in init("revoke", "app")

@@ -1,6 +1,7 @@
 """Common rejections have exceptions of their own, with both pyetcd and etcd."""
 
 import pickle
+import time
 
 import pytest
 
@@ -16,6 +17,13 @@ from pyetcd.testing import Server
 from tests.pyetcd.client.v3.servers import SERVERS, command_of
 
 pytestmark = pytest.mark.slow
+
+
+def fill(etcd: Server) -> None:
+    """Write for up to 20 seconds, because etcd counts a value only after it has saved its batch."""
+    for number in range(200):
+        etcd.client.put(f"k{number}", bytes(600_000))
+        time.sleep(0.1)
 
 
 @pytest.mark.parametrize("server", SERVERS)
@@ -39,4 +47,4 @@ def test_common_rejections_are_subclasses_of_refused(server: str) -> None:
             with pytest.raises(PermissionDenied), ann.watch("k"):
                 pass
         with pytest.raises(QuotaExceeded):
-            [etcd.client.put(f"k{number}", bytes(600_000)) for number in range(10)]
+            fill(etcd)

@@ -51,3 +51,16 @@ def test_revert_keeps_and_reports_a_renamed_key_whose_old_name_is_in_use(etcd: S
     etcd.client.put("f/old", "default", ttl_seconds=60)
     assert etcd.client.revert_prefix("f/", before).left_out_keys == ("f/new", "f/old")
     assert etcd.client.get_value("f/new") == b"precious"
+
+
+def test_revision_that_spans_three_pages_is_read_once(
+    etcd: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyetcd.v3.machine.past.MAX_ITEMS", 2)
+    keys = [f"f/{number}" for number in range(8)]
+    etcd.client.put(keys[0], "v")
+    etcd.client.txn([], [Put(key, "v") for key in keys[1:-1]])
+    etcd.client.put(keys[-1], "v")
+    # The limit stops a client that requests the same page again and again.
+    changes = etcd.client.history_prefix("f/", limit=20)
+    assert [change.kv.key for change in changes] == keys[::-1]

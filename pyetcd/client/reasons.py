@@ -42,7 +42,7 @@ def not_connected(error: Exception, address: tuple[str, int] | str, endpoint: st
 def untrusted(error: Exception) -> str:
     """Explain why the server's certificate was rejected, or return "" for other errors."""
     if getattr(error, "verify_code", 0) in _UNKNOWN_AUTHORITY:
-        advice = "specify the CA with --cacert, or in Python with tls_context(ca_file=...)"
+        advice = "specify the CA with --cacert, tls_context(ca_file=...) or etcd3's ca_cert"
         return f"x509: certificate signed by unknown authority; {advice}"
     return getattr(error, "verify_message", "")
 
@@ -72,7 +72,10 @@ def reason_of(error: Exception, endpoint: str) -> str:
         return closed(endpoint)
     text = str(error)
     if "ALERT_CERTIFICATE_REQUIRED" in text:
-        advice = "pass --cert and --key, or in Python tls_context(cert_file=..., key_file=...)"
+        advice = (
+            "pass --cert and --key, tls_context(cert_file=..., key_file=...), or etcd3's cert_cert"
+            " and cert_key"
+        )
         return f"{endpoint} requires a client certificate; {advice}"
     if refuses_certificate(error):
         advice = "use one that is valid and signed by its --trusted-ca-file"

@@ -155,6 +155,7 @@ def test_wrong_ca_is_explained_without_changing_the_message(
         client.get("k")
     assert str(failed.value) == "etcd connection failed"
     assert "certificate" in str(failed.value.__cause__)
+    assert "ca_cert" in str(failed.value.__cause__)
     assert str(failed.value.__cause__) in caplog.messages
 
 

@@ -25,6 +25,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from datetime import datetime
 from pathlib import Path
 from typing import Final
 
@@ -168,6 +169,12 @@ class Terminal:
         self._read_until(lambda: self.printed.count(_ENDED) == self._blocks)
         return self.printed.split(_ENDED)[self._blocks - 1]
 
+    def wait_for_log(self, message: str, since: datetime) -> None:
+        """Wait until a member has logged this message after the local time `since`."""
+        line = re.compile(rf"^(\S+ \S+) \w \| \w+: {re.escape(message)}", re.MULTILINE)
+        start = f"{since:%F %T.%f}"
+        self._read_until(lambda: any(stamp > start for stamp in line.findall(self.printed)))
+
     def wait_for(self, text: str, *, is_sample: bool) -> None:
         """Wait until the terminal shows these lines."""
         self._read_until(lambda: not missing_lines(text, self.printed, is_sample=is_sample))
@@ -244,6 +251,9 @@ class Reader:
                 for terminal in self.close():
                     error.add_note(f"--- {terminal.name}:\n{terminal.printed[-2500:]}")
                 raise
+
+    def terminal(self, name: str) -> Terminal:
+        return self._terminals[name]
 
     def _close_own_terminal(self) -> None:
         terminal = self._terminals.pop("", None)

@@ -4,6 +4,8 @@ import re
 import shutil
 import tempfile
 import time
+from datetime import datetime
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -100,9 +102,11 @@ def test_enabling_tls_and_rotating_the_ca_are_transparent_to_clients(
     with unnoticed(reader, "https", "copy"):
         change_each(STEPS["Switch the peer URLs"])
         for step in blocks(STEPS["Renew a certificate, and rotate the CA"]):
+            started = datetime.now().astimezone()
             reader.read(shell(step.text))
-            # Members look for new files each second.
-            time.sleep(1.5)
+            for name, users in product("123", ("clients", "members")):
+                message = f"loaded the new certificates for {users}"
+                reader.terminal(name).wait_for_log(message, started)
             copy_to_program()
             time.sleep(0.5)
         # Wait until the connections with the old certificates are closed, including the watch's.

@@ -298,10 +298,19 @@ def _move(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
             yield f"If that is a new machine, run `{_apply(cluster)}` to install the member on it."
         return
     yield f"Changed the address of {machine.name} to {machine.host} in all folders."
+    ctl = _ctl(cluster)
+    commands = f"\n\n  {ctl} member list\n  {ctl} member update ID {_peer_urls(machine)}"
+    if is_running(cluster.path / machine.name):
+        # The new certificates would cut it off at once, and the update may need its vote.
+        raise InitError(
+            f"{machine.name} is running; first look up its ID and tell the cluster its new address,"
+            f" and then stop it and run this again:{commands}"
+        )
     if cluster.is_local:
-        yield "\nRestart the member. Then look up its ID, and tell the cluster its new address:\n"
-        yield f"  {_ctl(cluster)} member list"
-        yield f"  {_ctl(cluster)} member update ID {_peer_urls(machine)}"
+        yield f"\nStart the member:\n\n{_start(cluster, machine)}"
+        yield f"\nIf the cluster still has its old address, look up its ID and update it:{commands}"
+        if len(cluster.machines) == 2:
+            yield "\nAn update needs both members; in that case, first move it back and start it."
         return
     yield f"\nTo move the member, run `{_apply(cluster)}`. Then give the clients the new endpoints."
     yield "That also revokes the certificates that it had at the old address."
@@ -377,11 +386,16 @@ def _finish_rotation(cluster: ClusterFolder) -> Iterator[str]:
         raise InitError(f"these members are installed; run {_apply(cluster)} --finish-rotation")
     if not cluster.state.rotation:
         raise InitError("no rotation is in progress; to begin one, run pyetcd init rotate")
+    if others := [name for name, _ in cluster.machines if not is_running(cluster.path / name)]:
+        # An installed member would keep the old CAs, and reject the administrator's new files.
+        raise InitError(
+            f"not every member runs from its folder; start {', '.join(others)} with pyetcd start,"
+            f" or if you have installed the members, run {_apply(cluster)} --finish-rotation"
+        )
     # The members load their folders within a second of each other, so one save is enough.
     while cluster.state.rotation:
         cluster.advance_rotation()
     yield f"The old CAs are dropped. Clients trust them until they get the new {client_folder.CA}."
-    yield _RELOADED
 
 
 def _add_balancers(cluster: ClusterFolder, hosts: list[Host]) -> Iterator[str]:

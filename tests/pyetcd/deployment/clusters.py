@@ -3,7 +3,7 @@
 import shutil
 import ssl
 from collections.abc import Callable
-from contextlib import redirect_stderr, redirect_stdout, suppress
+from contextlib import AbstractContextManager, redirect_stderr, redirect_stdout, suppress
 from io import StringIO
 from pathlib import Path
 
@@ -12,7 +12,9 @@ from pyetcd.base.certificates.pem import load_verify_locations
 from pyetcd.deployment.authority import parse_certificates
 from pyetcd.deployment.command import main
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.in_place import prepare
 from pyetcd.deployment.revocation import read_entries
+from raft import StorageConfig, lock_storage
 
 MEMBERS = ("node1=10.0.0.1", "node2=db2.example.com", "node3=fd00::3")
 HOSTS = dict(member.split("=") for member in MEMBERS)
@@ -56,6 +58,13 @@ def refusal(*arguments: str) -> str:
     status, output = run(*arguments)
     assert status == 1, output
     return output
+
+
+def running(name: str) -> AbstractContextManager[object]:
+    """Lock a member's data directory, as its process does."""
+    storage = StorageConfig(prepare(f"cluster/{name}", [], {}).data_dir)
+    storage.wal_path.mkdir(parents=True)
+    return lock_storage(storage)
 
 
 def create() -> None:

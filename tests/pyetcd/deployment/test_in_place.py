@@ -3,7 +3,6 @@
 import stat
 import subprocess
 import sys
-from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
@@ -12,8 +11,7 @@ from pyetcd.config import ConfigError, ShowAndExit
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.command import main as apply
 from pyetcd.deployment.in_place import prepare
-from raft import StorageConfig, lock_storage
-from tests.pyetcd.deployment.clusters import CLUSTER, append, contents, init, refusal
+from tests.pyetcd.deployment.clusters import CLUSTER, append, contents, init, refusal, running
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
 
@@ -22,13 +20,6 @@ def variables_of(word: str) -> dict[str, str]:
     variables: dict[str, str] = {}
     prepare(word, [], variables)
     return variables
-
-
-def running(name: str) -> AbstractContextManager[object]:
-    """Lock a member's data directory, as its process does."""
-    storage = StorageConfig(prepare(f"cluster/{name}", [], {}).data_dir)
-    storage.wal_path.mkdir(parents=True)
-    return lock_storage(storage)
 
 
 def test_all_paths_lead_into_the_folder() -> None:
@@ -98,6 +89,15 @@ def test_member_keeps_its_certificates_until_it_has_stopped() -> None:
             assert "b is running; first look up its ID and remove it" in refusal("remove", "b")
             assert "Took c off the member lists" in init("remove", "c")
         assert "Took b off the member lists" in init("remove", "b")
+
+
+def test_member_keeps_its_address_until_it_has_stopped() -> None:
+    init("a=127.0.0.1", "b=127.0.0.2")
+    with running("a"):
+        with running("b"):
+            assert "b is running; first look up its ID" in refusal("move", "b=127.0.0.9")
+            assert "b is already at" in init("move", "b=127.0.0.2")
+        assert "first move it back" in init("move", "b=127.0.0.9")
 
 
 def test_apply_installs_no_second_copy_of_a_running_member(capsys, monkeypatch) -> None:

@@ -17,11 +17,15 @@ from tests.pyetcd.deployment.clusters import (
     append,
     change,
     connects,
+    contents,
     create,
     init,
+    is_revoked,
     reach,
     refusal,
+    restore,
     run,
+    running,
 )
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
@@ -63,7 +67,12 @@ def test_rotation_on_loopback_is_finished_without_apply() -> None:
     assert "rotated; give the clients their new folders, and then run pyetcd init finish-" in (
         refusal("rotate")
     )
-    assert "apply" not in init("finish-rotation")
+    # A member that does not run from its folder may be installed, and so keep the old CAs.
+    assert "start node1, node2 with pyetcd start" in refusal("finish-rotation")
+    with running("node1"):
+        assert "start node2 with pyetcd start" in refusal("finish-rotation")
+        with running("node2"):
+            assert "apply" not in init("finish-rotation")
     for holder, port, ca in (
         ("clients/app/client", "server", "ca.pem"),
         ("admin/client", "server", "ca.pem"),
@@ -123,6 +132,24 @@ def test_other_commands_work_during_a_rotation(stage: int) -> None:
     for _ in range(2 - stage):
         advance()
     assert connects(web / "client", NODE1 / "server", "10.0.0.1")
+
+
+def test_unrecorded_certificate_of_the_old_ca_is_recorded_during_a_rotation() -> None:
+    create()
+    files = contents(CLUSTER)
+    init("renew")
+    unrecorded = shutil.copytree(APP, Path("unrecorded"))
+    restore(files)
+    init("rotate")
+
+    def issue_without_record(folder: ClusterFolder) -> None:
+        for name in ("client.pem", "client-key.pem"):
+            folder.draft.generate(APP / name, (unrecorded / name).read_bytes())
+
+    change(issue_without_record)
+    init("renew")
+    init("revoke", "app")
+    assert is_revoked(unrecorded / "client.pem")
 
 
 def test_other_cas_and_comments_survive() -> None:

@@ -132,7 +132,11 @@ class Machines:
     def destroy(self, host: str) -> None:
         """Kill a machine's processes, and discard its disk."""
         (self.home(host) / "enter").unlink(missing_ok=True)
-        self._holders.pop(host).communicate()
+        holder = self._holders.pop(host)
+        holder.communicate()
+        # A connection that cannot finish closing keeps the network namespace alive for minutes,
+        # and it would compete with a new machine for the address. Otherwise, the port is gone.
+        self._in_network(f"ip link delete port{holder.pid} 2>/dev/null || true")
 
     def change_address(self, old: str, new: str) -> None:
         self.home(new).mkdir()

@@ -164,7 +164,7 @@ test-slow-others: $(TOOLS)
 ON_WINDOWS := -p pyetcd.client -p pyetcd.ctl -p pyetcd.testing -m pyetcd.pytest_plugin -m pyetcd.cli
 
 # What CI leaves out to stay within 45 minutes. CONTRIBUTING.md says which tests belong here.
-test-extended: $(TOOLS) site test-wheel test-pure
+test-extended: $(TOOLS) $(SEAWEEDFS) site test-wheel test-pure
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 $(ON_WINDOWS)
 	$(PYTEST) -m extended --durations=10 --timeout=900

@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import APPLIED, AuditLog, Sender, Target
 from pyetcd.base.certificates.tls import Certificates
+from pyetcd.base.system.files import replace_file
 
 log = logging.getLogger(__name__)
 
@@ -77,11 +78,9 @@ class TrustAudit:
             self._audit.event(Audit.ADMIN, method, Sender(), targets).finish(APPLIED)
 
     def _save(self, path: Path) -> None:
-        # Not flushed, because a lost or damaged file only repeats some records.
         with self._save_lock:
             try:
-                path.with_suffix(".new").write_text(json.dumps(self._recorded))
-                path.with_suffix(".new").replace(path)
+                replace_file(path, json.dumps(self._recorded).encode())
             except OSError as error:
                 log.warning("cannot write %s: %s", path, error.strerror)
 

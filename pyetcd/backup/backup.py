@@ -33,7 +33,11 @@ from pyetcd.backup.reading import (
 )
 from pyetcd.base.parsers.revision_bump import DEFAULT_BUMP, BumpOption
 from pyetcd.base.parsers.urls import UrlsMap
-from pyetcd.base.system.files import create_private, descriptor_of, flush_directory, flush_file
+from pyetcd.base.system.files import (
+    Replacement,
+    descriptor_of,
+    flush_file,
+)
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.config.audit import AUDIT_DIRECTORY
 from pyetcd.config.flags import FLAGS
@@ -100,8 +104,8 @@ async def save(
                 kind = NotServed if response.status == 404 else BackupError
                 raise kind(f"{url} responded with status {response.status}: {text:.500}")
             async with _unfinished(path, response.body, progress) as unfinished:
-                content = check(unfinished)
-                _publish(unfinished, path)
+                content = check(unfinished.temporary)
+                unfinished.commit()
                 return content
     except FetchError as error:
         raise BackupError(f"{url}: the backup is incomplete: {error}") from error
@@ -122,7 +126,7 @@ async def save_database(
     """
     async with _unfinished(path, pieces, progress) as unfinished:
         try:
-            with open_snapshot_file(unfinished) as database:
+            with open_snapshot_file(unfinished.temporary) as database:
                 has_all = any(database.rows(EXTRA))
         except ValueError as error:
             raise BackupError(f"the snapshot is incomplete: {error}") from None
@@ -132,29 +136,26 @@ async def save_database(
                 return
             except NotServed:
                 pass  # The server is etcd, so the snapshot is already complete.
-        _publish(unfinished, path)
+        unfinished.commit()
 
 
 @asynccontextmanager
 async def _unfinished(
     path: Path, pieces: AsyncIterator[bytes], progress: Progress
-) -> AsyncIterator[Path]:
+) -> AsyncIterator[Replacement]:
     """Write `pieces` to a temporary file next to `path`. The file is deleted on context exit."""
     unfinished = _unfinished_name(path)
     try:
-        target = create_private(unfinished)
+        target = Replacement(path, unfinished)
     except OSError as error:
         error.filename = str(path)  # Report the name that the user gave.
         raise
-    try:
-        with target as file:
-            async for piece in pieces:
-                file.write(piece)
-                progress(len(piece))
-            await asyncio.to_thread(flush_file, file)
-        yield unfinished
-    finally:
-        unfinished.unlink(missing_ok=True)
+    with target:
+        async for piece in pieces:
+            target.file.write(piece)
+            progress(len(piece))
+        await asyncio.to_thread(flush_file, target.file)
+        yield target
 
 
 def _unfinished_name(path: Path) -> Path:
@@ -163,11 +164,6 @@ def _unfinished_name(path: Path) -> Path:
         raise BackupError(f"{str(path)!r} is not a regular file; specify a new file name")
     # Add a random suffix, because two temporary files exist when `save_database` calls `save`.
     return path.with_name(f"{path.name}{UNFINISHED}{secrets.token_hex(2)}")
-
-
-def _publish(unfinished: Path, path: Path) -> None:
-    unfinished.replace(path)
-    flush_directory(path.parent)
 
 
 def check(path: Path) -> Content:

@@ -11,7 +11,11 @@ from pathlib import Path
 from typing import Final, TypeAlias
 from zlib import crc32
 
-from pyetcd.base.system.files import create_private, flush_directory, flush_file
+from pyetcd.base.system.files import (
+    flush_directory,
+    replace_file,
+    temporary_path,
+)
 from pyetcd.deployment import InitError
 from pyetcd.deployment.layout import admin_folder, name_in, path_in
 
@@ -43,7 +47,7 @@ def recover(root: Path) -> Outputs:
     """Complete an interrupted `commit`, and return its outputs. Raises InitError or OSError."""
     journal = admin_folder(root) / _JOURNAL
     if (text := read(journal)) is None:
-        if _temporary(journal).exists():
+        if temporary_path(journal).exists():
             _put(journal, None)
         return {}
     try:
@@ -84,9 +88,8 @@ def _complete(root: Path, changes: Changes) -> None:
 
 def _put(path: Path, content: bytes | None) -> None:
     """Replace a file atomically, or delete it. Only this user can read new files and folders."""
-    temporary = _temporary(path)
     if content is None:
-        temporary.unlink(missing_ok=True)
+        temporary_path(path).unlink(missing_ok=True)
         with suppress(FileNotFoundError):
             path.unlink()
             flush_directory(path.parent)
@@ -97,14 +100,4 @@ def _put(path: Path, content: bytes | None) -> None:
         if not folder.exists():
             folder.mkdir(mode=0o700)
             flush_directory(folder.parent)
-    with create_private(temporary) as file:
-        file.write(content)
-        flush_file(file)
-    if path.suffix == ".sh":
-        temporary.chmod(0o700)
-    temporary.replace(path)
-    flush_directory(path.parent)
-
-
-def _temporary(path: Path) -> Path:
-    return path.with_name(f".{path.name}.new")
+    replace_file(path, content, mode=0o700 if path.suffix == ".sh" else None)

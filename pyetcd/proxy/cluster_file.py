@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.base.parsers.urls import Urls, parse_urls
-from pyetcd.base.system.files import create_private, flush_file
+from pyetcd.base.system.files import replace_file
 from pyetcd.member.bootstrap import BootstrapError
 
 DIRECTORY: Final = "proxy"
@@ -44,9 +44,5 @@ class ClusterFile:
     def write(self, peer_urls: Urls) -> None:
         """Replace the file atomically. Raises OSError if it cannot be written."""
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        unfinished = self.path.with_suffix(".bak")
         text = json.dumps({_FIELD: list(peer_urls)}, separators=(",", ":"))
-        with create_private(unfinished) as file:
-            file.write(text.encode())
-            flush_file(file)
-        unfinished.replace(self.path)
+        replace_file(self.path, text.encode())

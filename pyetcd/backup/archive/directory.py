@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.backup.errors import NotEnoughSpace
-from pyetcd.base.system.files import create_private, flush_directory, flush_file
+from pyetcd.base.system.files import Replacement, flush_directory, flush_file
 from pyetcd.server.startup.data_dir import UNFINISHED
 
 # How many bytes are written between fsyncs. We sync as we go because a single large fsync at the
@@ -63,7 +63,7 @@ class Directory:
             with suppress(FileExistsError):
                 (self.path / folder).mkdir(mode=0o700)
                 flush_directory((self.path / folder).parent)
-        return _Upload(unfinished, path)
+        return _Upload(path, unfinished)
 
     def delete(self, name: str) -> None:
         (self.path / name).unlink(missing_ok=True)
@@ -87,30 +87,12 @@ class Directory:
             self.path.stat()  # Subfolders are created on demand, but the root must exist.
 
 
-class _Upload:
-    def __init__(self, unfinished: Path, path: Path) -> None:
-        self._unfinished = unfinished
-        self._path = path
-        self._file = create_private(unfinished)  # A backup contains password hashes.
-        self._unflushed = 0
+class _Upload(Replacement):
+    _unflushed = 0
 
     def write(self, data: bytes) -> None:
-        self._file.write(data)
+        self.file.write(data)
         self._unflushed += len(data)
         if self._unflushed >= _FLUSH_BYTES:
-            self._flush()
-
-    def commit(self) -> None:
-        self._flush()
-        self._file.close()
-        self._unfinished.replace(self._path)
-        flush_directory(self._path.parent)
-
-    def abort(self) -> None:
-        with suppress(OSError):  # Closing flushes the buffer, which fails on a full disk.
-            self._file.close()
-        self._unfinished.unlink(missing_ok=True)
-
-    def _flush(self) -> None:
-        flush_file(self._file)
-        self._unflushed = 0
+            flush_file(self.file)
+            self._unflushed = 0

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.base.certificates.crl_file import CrlFile, Source, Sources, read_crl_file
-from pyetcd.base.system.files import flush_directory, flush_file
+from pyetcd.base.system.files import replace_file
 from pyetcd.moved import logger_name
 
 log = logging.getLogger(logger_name(__name__))
@@ -114,13 +114,8 @@ class Revocations:
             content = [
                 {**source._asdict(), "serials": serials} for source, serials in lists.items()
             ]
-            unfinished = path.with_suffix(".new")
             try:
-                with unfinished.open("w") as file:
-                    json.dump(content, file)
-                    flush_file(file)
-                unfinished.replace(path)
-                flush_directory(path.parent)
+                replace_file(path, json.dumps(content).encode())
             except FileNotFoundError:
                 pass  # The member has no data yet. It saves again once it starts serving.
             except OSError as error:

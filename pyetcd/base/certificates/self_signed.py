@@ -3,13 +3,14 @@
 They provide encryption but no authentication, because anyone can generate such a certificate.
 """
 
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from pyetcd.base.certificates.files import SelfSigned
-from pyetcd.base.system.files import private_opener
+from pyetcd.base.system.files import replace_file
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -25,13 +26,16 @@ def create_if_needed(wanted: SelfSigned, cert_file: Path, key_file: Path) -> Non
         Encoding,
         NoEncryption,
         PrivateFormat,
+        load_pem_private_key,
     )
     from cryptography.x509.oid import ExtendedKeyUsageOID
 
     now = datetime.now(UTC)
-    if cert_file.exists() and key_file.exists():
+    # An interrupted start can leave a missing or damaged file, or the key of another certificate.
+    with suppress(FileNotFoundError, ValueError, TypeError):
         old = x509.load_pem_x509_certificate(cert_file.read_bytes())
-        if old.not_valid_after_utc > now:
+        old_key = load_pem_private_key(key_file.read_bytes(), None)
+        if old.not_valid_after_utc > now and old.public_key() == old_key.public_key():
             return
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, "etcd")])
@@ -47,9 +51,8 @@ def create_if_needed(wanted: SelfSigned, cert_file: Path, key_file: Path) -> Non
     )
     cert_file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     content = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    with open(key_file, "wb", opener=private_opener) as file:
-        file.write(content)
-    cert_file.write_bytes(certificate.public_bytes(Encoding.PEM))
+    replace_file(key_file, content)
+    replace_file(cert_file, certificate.public_bytes(Encoding.PEM), mode=0o644)
 
 
 def _name(host: str) -> "x509.GeneralName":

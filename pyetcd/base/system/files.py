@@ -1,14 +1,15 @@
-"""Creates private files, and makes files and directories durable. Failures raise OSError.
+"""Creates private files, replaces files safely, and makes changes durable.
 
-`raft.storage.filesystem` has similar flush functions. The two sets cannot be merged, because the
-client, which needs this module, is also shipped without raft.
+Failures raise OSError. `raft.storage.filesystem` has similar flush functions. The two sets cannot
+be merged, because the client, which needs this module, is also shipped without raft.
 """
 
 import errno
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
-from typing import IO, Any, BinaryIO, Final
+from typing import IO, Any, BinaryIO, Final, Self
 
 # On macOS, these errors mean that a file system, such as a network share, lacks F_FULLFSYNC.
 _UNSUPPORTED: Final = frozenset(
@@ -31,6 +32,54 @@ def create_private(path: Path) -> BinaryIO:
     """
     path.unlink(missing_ok=True)
     return open(path, "xb", opener=private_opener)
+
+
+class Replacement:
+    """A private temporary file that takes the place of `path` when it is committed.
+
+    After a crash or an error, `path` has either its old content or all of the new. Leaving a `with`
+    block without a commit deletes the temporary file.
+    """
+
+    def __init__(self, path: Path, temporary: Path | None = None) -> None:
+        """Pass a unique `temporary` path if several writers can replace `path` at once."""
+        self._path = path
+        self.temporary = temporary or temporary_path(path)
+        self.file = create_private(self.temporary)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.abort()
+
+    def commit(self) -> None:
+        flush_file(self.file)
+        self.file.close()  # Windows cannot rename an open file.
+        self.temporary.replace(self._path)
+        with suppress(PermissionError):  # A write-only directory cannot be opened.
+            flush_directory(self._path.parent)
+
+    def abort(self) -> None:
+        with suppress(OSError):  # Closing flushes the buffer, which fails on a full disk.
+            self.file.close()
+        self.temporary.unlink(missing_ok=True)
+
+
+def replace_file(
+    path: Path, content: bytes, *, mode: int | None = None, temporary: Path | None = None
+) -> None:
+    """Write a file atomically and durably. Without `mode`, only this user can access it."""
+    with Replacement(path, temporary) as replacement:
+        replacement.file.write(content)
+        if mode is not None:
+            replacement.temporary.chmod(mode)
+        replacement.commit()
+
+
+def temporary_path(path: Path) -> Path:
+    """Return the file that a crash can leave beside `path`, until that is replaced again."""
+    return path.with_name(f".{path.name}.new")
 
 
 def flush_file(file: IO[Any]) -> None:

@@ -3,13 +3,13 @@
 import asyncio
 import hashlib
 import os
-import tempfile
+import secrets
 from collections.abc import AsyncIterator
 from contextlib import closing
 from pathlib import Path
-from typing import IO, Final
+from typing import Final
 
-from pyetcd.base.system.files import flush_directory, flush_file
+from pyetcd.base.system.files import Replacement
 from pyetcd.client.errors import Attempt, Refused, Unavailable
 from pyetcd.client.messages import Messages
 from pyetcd.client.v3.callbacks import Helper
@@ -24,20 +24,15 @@ _CHECKSUM_BYTES: Final = 32
 async def save(gateway: GatewayClient, path: str | os.PathLike[str]) -> int:
     """Atomically replace a file with a verified snapshot, and return its size."""
     helper = Helper()
-    target, file = _create(path)
-    try:
-        with file:
-            messages = await gateway.open(
-                SnapshotRequest(), SnapshotResponse, timeout_seconds=_STALL_SECONDS
-            )
-            size = 0
-            with closing(messages):
-                async for piece in _verified(messages):
-                    size += await helper.run(file.write, piece)
-            await helper.run(_publish, file, target)
-    except BaseException:
-        Path(file.name).unlink(missing_ok=True)  # noqa: ASYNC240 (must survive cancellation)
-        raise
+    with _create(path) as replacement:
+        messages = await gateway.open(
+            SnapshotRequest(), SnapshotResponse, timeout_seconds=_STALL_SECONDS
+        )
+        size = 0
+        with closing(messages):
+            async for piece in _verified(messages):
+                size += await helper.run(replacement.file.write, piece)
+        await helper.run(replacement.commit)
     return size
 
 
@@ -64,19 +59,8 @@ async def _verified(messages: Messages[SnapshotResponse]) -> AsyncIterator[bytes
         raise Unavailable((Attempt(messages.endpoint, reason, unreachable=False),))
 
 
-def _create(path: str | os.PathLike[str]) -> tuple[Path, IO[bytes]]:
-    """Return the resolved path and a new owner-only temporary file in the same directory."""
+def _create(path: str | os.PathLike[str]) -> Replacement:
     target = Path(path).resolve()
     if target.exists() and not target.is_file():
         raise FileExistsError(f"cannot save a snapshot as {target}, which is not a regular file")
-    return target, tempfile.NamedTemporaryFile(
-        dir=target.parent, prefix=f"{target.name}.", suffix=".part", delete=False
-    )
-
-
-def _publish(file: IO[bytes], target: Path) -> None:
-    """Sync a temporary file to disk and durably rename it to `target`."""
-    flush_file(file)
-    file.close()  # Windows cannot rename an open file.
-    os.replace(file.name, target)
-    flush_directory(target.parent)
+    return Replacement(target, target.with_name(f"{target.name}.{secrets.token_hex(4)}.part"))

@@ -1,12 +1,13 @@
 """The `export` command, which etcdctl does not have."""
 
-import tempfile
+import os
+import secrets
 from dataclasses import replace
 from pathlib import Path
 
 import click
 
-from pyetcd.base.system.files import descriptor_of, flush_file, private_opener
+from pyetcd.base.system.files import descriptor_of, private_opener, replace_file
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
@@ -63,14 +64,9 @@ def _write(name: str, content: str) -> None:
         with open(name, "w", encoding="utf-8", opener=private_opener) as file:
             file.write(content)
         return
-    descriptor, temporary = tempfile.mkstemp(".tmp", "pyetcdctl-export-", path.parent)
-    unfinished = Path(temporary)
-    try:
-        with open(descriptor, "w", encoding="utf-8") as file:
-            file.write(content)
-            flush_file(file)
-        if path.exists():
-            unfinished.chmod(path.stat().st_mode & 0o777)
-        unfinished.replace(path)
-    finally:
-        unfinished.unlink(missing_ok=True)
+    replace_file(
+        path,
+        content.replace("\n", os.linesep).encode(),
+        mode=path.stat().st_mode & 0o777 if path.exists() else None,
+        temporary=path.with_name(f"pyetcdctl-export-{secrets.token_hex(4)}.tmp"),
+    )

@@ -15,6 +15,7 @@ from pyetcd.deployment import InitError, journal
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("seed", range(6))]
 
 NAMES = ("cluster.env", "admin/ca-key.pem", "node1/install.sh", "node1/tls/key.pem", "node2/env")
+FILES = "pyetcd.base.system.files"
 OUTPUTS = {"add node2": "added node2"}
 
 
@@ -83,7 +84,8 @@ class Folder:
 
         with pytest.MonkeyPatch.context() as patch, suppress(PowerLoss):
             for operation in (flush_file, flush_directory):
-                patch.setattr(journal, operation.__name__, limited(operation))
+                patch.setattr(f"{FILES}.{operation.__name__}", limited(operation))
+            patch.setattr(journal, "flush_directory", limited(flush_directory))
             for name in ("replace", "unlink"):
                 patch.setattr(Path, name, limited(getattr(Path, name)))
             action()
@@ -130,7 +132,7 @@ def test_change_of_a_killed_command_survives_a_power_loss_during_its_recovery(
                 raise InterruptedError
 
         with monkeypatch.context() as patch, suppress(InterruptedError):
-            patch.setattr(journal, "flush_directory", flush_directory)
+            patch.setattr(f"{FILES}.flush_directory", flush_directory)
             folder.commit()
         folder.recover()
 

@@ -5,7 +5,6 @@ from pathlib import Path
 import pytest
 
 from pyetcd.member.bootstrap import BootstrapError
-from pyetcd.proxy import cluster_file
 from pyetcd.proxy.cluster_file import ClusterFile
 
 URLS = ("http://a:1", "http://b:1")
@@ -29,7 +28,9 @@ def test_cluster_file_is_flushed_before_it_replaces_the_earlier_one(
 ) -> None:
     file, during_flush = ClusterFile(tmp_path), []
     file.write(URLS)
-    monkeypatch.setattr(cluster_file, "flush_file", lambda _: during_flush.append(file.read()))
+    monkeypatch.setattr(
+        "pyetcd.base.system.files.flush_file", lambda _: during_flush.append(file.read())
+    )
     file.write(("http://x:1",))
     assert during_flush == [URLS]
 

@@ -116,7 +116,7 @@ async def test_first_list_is_durable_once_the_port_has_stopped(
         flushes.append("renamed" if saved.exists() else "written")
 
     for name in ("flush_file", "flush_directory"):
-        monkeypatch.setattr(f"pyetcd.base.certificates.revocation.{name}", flush_slowly)
+        monkeypatch.setattr(f"pyetcd.base.system.files.{name}", flush_slowly)
     port.certificates.start()
     port.certificates.stop()
     assert flushes == ["written", "renamed"]

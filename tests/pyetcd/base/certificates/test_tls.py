@@ -638,3 +638,17 @@ def test_each_file_has_one_expiry_metric_even_if_ports_share_it(expiring, ca: Au
     ends = {path: seconds for (path,), seconds in metric.rows}
     assert ends.keys() == {cert, ca.path}
     assert ends[cert] == pytest.approx(time.time() + 50 * 86400, abs=60)
+
+
+@pytest.mark.parametrize("name", ["cert", "key"])
+@pytest.mark.parametrize("damage", ["empty", "truncated", "of another pair"])
+def test_unusable_self_signed_pair_is_generated_again(
+    name: str, damage: str, tmp_path: Path
+) -> None:
+    wanted, cert, key = SelfSigned(("a",), 1), tmp_path / "cert", tmp_path / "key"
+    create_if_needed(wanted, cert, key)
+    create_if_needed(wanted, tmp_path / "other/cert", tmp_path / "other/key")
+    size = {"empty": 0, "truncated": 100}.get(damage)
+    (tmp_path / name).write_bytes((tmp_path / "other" / name).read_bytes()[:size])
+    create_if_needed(wanted, cert, key)
+    ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(cert, key)

@@ -93,3 +93,16 @@ def test_only_the_modules_that_handle_macos_call_fsync() -> None:
         if re.search(rb"os\.f(data)?sync", path.read_bytes())
     }
     assert callers == {"pyetcd/base/system/files.py", "raft/storage/filesystem.py"}
+
+
+def test_failed_replacement_leaves_only_the_old_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path / "file"
+    files.temporary_path(path).write_bytes(b"left by a crash")
+    files.replace_file(path, b"old", mode=0o640)
+    pretend_macos(monkeypatch, errno.ENOSPC)
+    with pytest.raises(OSError, match="No space left"):
+        files.replace_file(path, b"new")
+    assert list(tmp_path.iterdir()) == [path]
+    assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"old", 0o640)

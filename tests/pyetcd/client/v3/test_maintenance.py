@@ -14,7 +14,6 @@ import pytest
 
 from pyetcd.client import Alarm, AsyncClient, Client, Refused, Unavailable
 from pyetcd.client.endpoints import Ranked
-from pyetcd.client.v3 import snapshot
 from pyetcd.testing import Cluster, Server
 from scripts.harness.processes import wait_for
 from scripts.harness.real_etcd import ETCDUTL
@@ -94,7 +93,8 @@ async def test_snapshot_is_synced_before_its_rename_and_its_directory_afterwards
     path, synced = tmp_path / "db", []
     for name in ("flush_file", "flush_directory"):
         monkeypatch.setattr(
-            snapshot, name, lambda _, name=name: synced.append((name, path.exists()))
+            f"pyetcd.base.system.files.{name}",
+            lambda _, name=name: synced.append((name, path.exists())),
         )
     await save(path, blob(SNAPSHOT))
     assert synced == [("flush_file", False), ("flush_directory", True)]

@@ -57,11 +57,11 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} requests fail on {{ $labels.instance }}"
       - alert: etcdGRPCRequestsSlow
-        # Locks and campaigns wait on purpose, and so do password checks. Searches and reverts (the pyetcd
+        # Password checks are slow on purpose. Searches and reverts (the pyetcd
         # services), hashes and leadership transfers are slow on a healthy cluster, too.
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, grpc_service, grpc_method, le)
-          (rate(grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_type="unary", grpc_service!~"pyetcd.*", grpc_method!~"Lock|Campaign|Authenticate|UserAdd|UserChangePassword|Hash|HashKV|MoveLeader"}[5m])))
+          (rate(grpc_server_handling_seconds_bucket{job=~".*etcd.*", grpc_type="unary", grpc_service!~"pyetcd.*", grpc_method!~"Authenticate|UserAdd|UserChangePassword|Hash|HashKV|MoveLeader"}[5m])))
           > 0.15
         for: 10m
         labels: { severity: warning }

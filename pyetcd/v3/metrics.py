@@ -54,6 +54,9 @@ _FEATURES: Final = {
 
 _GRPC_PATHS: Final = {method.name: path.decode() for path, method in SERVICES.items()}
 
+# These methods wait for other clients, which etcd's alert on slow requests would take for latency.
+_QUEUEING: Final = ("Lock.Lock", "Election.Campaign")
+
 # The request types that etcd 3.7 measures, mapped to our method names
 _REQUESTS: Final = {
     "Range": "KV.Range",
@@ -369,9 +372,13 @@ def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histog
     )
     yield Histogram(
         "grpc_server_handling_seconds",
-        "Sampled RPC latency, by method.",
+        "Sampled RPC latency, by method, except for Lock and Campaign.",
         labels,
-        [(names, counts.durations) for names, counts in rows.items() if counts.started],
+        [
+            (_labels_of(name), counts.durations)
+            for name, counts in by_name.items()
+            if counts.started and name not in _QUEUEING
+        ],
     )
 
 

@@ -104,16 +104,16 @@ CAUSES: dict[str, dict[str, str]] = {
     "ProxyDropsRequests": {f"etcd_proxy_dropped_total{{{OF}}}": "0+1x60"},
 }
 
-LOCK = f'{OF},grpc_service="v3lockpb.Lock",grpc_method="Lock",grpc_type="unary"'
+LOGIN = f'{OF},grpc_service="etcdserverpb.Auth",grpc_method="Authenticate",grpc_type="unary"'
 LEADER = f'{OF},grpc_service="v3electionpb.Election",grpc_method="Leader",grpc_type="unary"'
 # A single member whose clients wait for locks, and look for the leader of an empty election
 HARMLESS = {
     f"pyetcd_server_failure_tolerance{{{OF}}}": "0x60",
     f"pyetcd_server_voters{{{OF}}}": "1x60",
     f'grpc_server_handled_total{{{LEADER},grpc_code="Unknown"}}': "0+9x60",
-    f'grpc_server_handling_seconds_bucket{{{LOCK},le="0.1"}}': "0x60",
-    f'grpc_server_handling_seconds_bucket{{{LOCK},le="4"}}': "0+9x60",
-    f'grpc_server_handling_seconds_bucket{{{LOCK},le="+Inf"}}': "0+9x60",
+    f'grpc_server_handling_seconds_bucket{{{LOGIN},le="0.1"}}': "0x60",
+    f'grpc_server_handling_seconds_bucket{{{LOGIN},le="4"}}': "0+9x60",
+    f'grpc_server_handling_seconds_bucket{{{LOGIN},le="+Inf"}}': "0+9x60",
 }
 
 

@@ -12,6 +12,7 @@ from pyetcd.protocol.messages.maintenance import AlarmType
 from pyetcd.protocol.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
 from pyetcd.protocol.v3_errors import OK, UNAVAILABLE
 from pyetcd.v3.machine.alarms import Alarm
+from pyetcd.v3.methods import METHODS
 from pyetcd.v3.metrics import v3_metrics
 from pyetcd.v3.transport.counts import CallCounts
 from tests.pyetcd.server.cluster import SimulatedCluster
@@ -88,3 +89,12 @@ def test_metric_names_match_etcd_3():
     # This name does not end with "_total", although it is a counter.
     name = "etcd_server_learner_promote_successes"
     assert f"# TYPE {name} counter\n{name} 0\n" in body.decode()
+
+
+def test_waiting_for_a_lock_is_not_reported_as_latency():
+    member = SimulatedCluster(1).leader
+    counts = {name: CallCounts() for name in METHODS}
+    for name in ("Lock.Lock", "Lock.Unlock", "Election.Campaign"):
+        counts[name].begin()
+    metrics = {metric.name: metric for metric in v3_metrics(member.server, member.v3_state, counts)}
+    assert [labels[-1] for labels, _ in metrics["grpc_server_handling_seconds"].rows] == ["Unlock"]

@@ -53,6 +53,10 @@ class Client(Protocol):
         """Whether the client has stopped waiting for the response."""
 
     @property
+    def is_patient(self) -> bool:
+        """Whether a member that cannot serve must hold the request instead of rejecting it."""
+
+    @property
     def remote_address(self) -> str:
         """The client's `host:port`, or an empty string for a unix socket."""
 

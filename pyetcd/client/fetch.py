@@ -18,11 +18,9 @@ from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
 from pyetcd.client.endpoints import MAX_REDIRECTS, Credentials
 from pyetcd.client.http import BadAnswer, Connection
 from pyetcd.client.reasons import reason_of
-from pyetcd.client.transport import Address, NoAnswer, split_url
+from pyetcd.client.transport import USER_AGENT, Address, NoAnswer, split_url
 
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
-# Some firewalls in front of public services reject requests without a User-Agent header.
-_USER_AGENT: Final = {"User-Agent": "pyetcd"}
 
 
 class FetchError(Exception):
@@ -55,7 +53,7 @@ async def fetch(
     default context, which trusts the system's CAs. `seconds` limits each wait for the server, and
     `max_bytes` limits the size of each response. Raises FetchError if no response is received.
     """
-    sent = {**_USER_AGENT, **headers}
+    sent = {**USER_AGENT, **headers}
     previous = None
     for _ in range(MAX_REDIRECTS + 1):
         with ExitStack() as cleanup:
@@ -99,7 +97,7 @@ async def _open(
     if proxy and address.is_tls:
         # Unlike the Host header, a CONNECT target must include the port, even the default one.
         target = f"{address.host_header.removesuffix(f':{address.port}')}:{address.port}"
-        headers = _USER_AGENT | _login("Proxy-Authorization", proxy)
+        headers = USER_AGENT | _login("Proxy-Authorization", proxy)
         status, _ = await Connection(stream, target).request("CONNECT", target, headers, b"")
         if status // 100 != 2:
             raise FetchError(f"the proxy {first.url} responded with status {status}")

@@ -15,6 +15,7 @@ from pyetcd.client.reasons import is_tls_error, reason_of, refuses_certificate
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import (
     CONTINUE_SECONDS,
+    USER_AGENT,
     Address,
     NoAnswer,
     NoSignOfLife,
@@ -140,7 +141,7 @@ class Pool(ABC, Generic[S]):
             deadline.restart(first_limit)
             connection.stream.remaining = deadline.remaining
             status, fields = await connection.request(
-                request.method, target, headers, request.body, on_progress
+                request.method, target, {**USER_AGENT, **headers}, request.body, on_progress
             )
             if request.streams and status == 200:
                 deadline.restart(0)

@@ -26,6 +26,8 @@ CONTINUE_SECONDS: Final = 2.0
 FRESH_SECONDS: Final = 0.1
 # A header that makes a leaderless member reject a v3 request instead of waiting for an election.
 NEEDS_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
+# Tells a member that this client fails over after an error. Some firewalls also require the header.
+USER_AGENT: Final = {"User-Agent": "pyetcd"}
 # Shows whether an endpoint responds at all
 VERSION_REQUEST: Final = EndpointRequest(
     "GET", "/version", timeout_seconds=CONTINUE_SECONDS, is_urgent=True

@@ -1,4 +1,4 @@
-"""An HTTP server for asyncio. It knows nothing about etcd.
+"""An HTTP server for asyncio. It knows nothing about etcd's APIs.
 
     def hello(request: Request) -> None:
         request.respond(200, TEXT_PLAIN, b"hello\\n")
@@ -19,7 +19,8 @@ memory that clients can hold, `uploads.py` queues large requests, and `lingering
 connections without losing output.
 
 `form.py` parses the fields of a request, and `long_form.py` does so incrementally for large bodies.
-`cors.py` wraps a handler to reject cross-origin writes.
+`cors.py` wraps a handler to reject cross-origin writes, and `patience.py` tells which clients gain
+from early errors.
 
 This server dominates pyetcd's performance, so unlike aiohttp and uvicorn, it creates no task,
 future or timer per request. It does not use httptools, which rejects methods and UTF-8 that Go

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from pyetcd.http.budget import Account
+from pyetcd.http.patience import is_patient
 from pyetcd.http.response import BODYLESS, StreamedResponse
 
 # The header that lists the proxies a request has passed through, as comma-separated IDs
@@ -188,6 +189,10 @@ class Request:
         If so, its proposal is not worth retrying, although a response may still be delivered.
         """
         return self._connection.has_left
+
+    @property
+    def is_patient(self) -> bool:
+        return is_patient(self.headers)
 
     def header(self, name: bytes) -> bytes | None:
         """Return the first value of a header. `name` must be lowercase."""

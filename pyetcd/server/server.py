@@ -314,8 +314,8 @@ class MemberServer:
     def was_removed(self) -> bool:
         return self.removal.has_begun
 
-    def wait_ready(self, done: ReadDone) -> None:
-        self.readiness.wait(done)
+    def wait_ready(self, done: ReadDone, client: Client | None = None) -> None:
+        self.readiness.wait(done, client)
 
     @property
     def raft_index(self) -> int:

@@ -181,6 +181,13 @@ class Core:
         return state.leader != 0 and state.can_commit and not is_overdue
 
     @property
+    def silent_timeouts(self) -> float:
+        """The election timeouts since a follower last heard its leader, or a leader a quorum."""
+        role = self._elections.role
+        ticks = role.silent_ticks() if isinstance(role, Leader) else role.elapsed_ticks
+        return ticks / self._state.config.election_ticks
+
+    @property
     def is_overloaded(self) -> bool:
         """Whether this server leads, and all voters that it hears lag despite working disks."""
         role = self._elections.role

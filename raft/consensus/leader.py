@@ -362,6 +362,14 @@ class Leader:
             storing.add(state.config.server_id)
         return has_quorum(state.configuration, storing)
 
+    def silent_ticks(self) -> int:
+        """Return the shortest period, up to now, in which a quorum has responded."""
+        return self._ticks - joint_committed_index(self.state.configuration, self._heard_at)
+
+    def _heard_at(self, server_id: int) -> int:
+        is_own = server_id == self.state.config.server_id
+        return self._ticks if is_own else self._ticks - self.progress[server_id].silent_ticks
+
     def is_overloaded(self) -> bool:
         """See `Core.is_overloaded`."""
         voters = [self._describe(self.progress[voter]) for voter in self.state.other_voters]

@@ -8,6 +8,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from threading import Event, Thread
+from urllib.request import urlopen
 
 import grpc
 import pytest
@@ -128,6 +129,10 @@ def test_two_lost_disks_of_three_create_no_second_cluster(tmp_path: Path) -> Non
         ):
             channel.unary_unary("/etcdserverpb.KV/Put")(b"", timeout=30)
         assert (refused.value.code().value[0], refused.value.details()) == NOT_SENT
+        # Other projects' HTTP clients fail over only if a member stays silent.
+        for path in ("/v2/keys/a", "/v3/kv/range"):
+            with pytest.raises(TimeoutError):
+                urlopen(third.client_url + path, b"{}", timeout=0.5)
 
         # One disk is mounted again, which makes a majority. The other one is not needed any more.
         second.kill()

@@ -5,6 +5,7 @@ port too, which tells this member that its cluster exists even if `--initial-clu
 date. Clients are told why they have to wait, and liveness probes succeed.
 """
 
+import asyncio
 import json
 from collections.abc import Iterable
 from random import Random
@@ -58,6 +59,7 @@ class WaitingPorts:
         """Create the listeners. `ports` (client and metrics) must be bound, and are left open."""
         self._waiting = waiting
         self._urls = config.listen_peer_urls
+        self._timeout_seconds = config.request_timeout_seconds
         self._ports = ports
         self._members_head = JSON_HEAD + (ROOT_PASSWORD_HEADER if config.root_password else b"")
         self._network = network or PeerNetwork(peers)
@@ -66,6 +68,7 @@ class WaitingPorts:
         routes = [
             Route(b"/livez", {b"GET": _answer_alive}, b"GET"),
             Route(b"/metrics", {b"GET": _answer_metrics}, b"GET"),
+            *(Route(api, {None: self._hold_client}) for api in (b"/v2/", b"/v3/", b"/v3beta/")),
             Route(b"/", {None: self._answer_client}),
         ]
         limits = Limits(connections=MAX_CONNECTIONS)
@@ -142,6 +145,14 @@ class WaitingPorts:
 
     def _answer_members(self, request: Request) -> None:
         request.respond(503, self._members_head, self._waiting.page())
+
+    def _hold_client(self, request: Request) -> None:
+        if request.is_patient:
+            loop = asyncio.get_running_loop()
+            timer = loop.call_later(self._timeout_seconds, self._answer_client, request)
+            request.on_disconnect = timer.cancel
+        else:
+            self._answer_client(request)
 
     def _answer_client(self, request: Request) -> None:
         reason, text = self._waiting.reason, self._waiting.explain()

@@ -57,7 +57,8 @@ from raft import (
 log = logging.getLogger(logger_name(__name__))
 
 SWEEP_SECONDS: Final = 0.25
-# How long requests wait on a member that has lost its quorum. Long enough to cover an election.
+# How long requests wait on a member that has lost its quorum, unless their client is patient. It
+# covers an election, and therefore grows with election timeouts above one second.
 PATIENCE_SECONDS: Final = 3.0
 # Proposals that never reached a log are retried at this interval until they time out.
 RETRY_SECONDS: Final = 0.05
@@ -131,6 +132,12 @@ class Pending:
         self._cut_off_sweeps = 0
         # The number of consecutive sweeps without a reachable leader
         self._leaderless_sweeps = 0
+        # How long ago this member was last in contact with a leader, or as the leader with a
+        # quorum. Time in which the process was paused does not count.
+        self.outage_seconds = 0.0
+        # Called in each sweep without a reachable leader
+        self.on_leaderless: list[Callable[[], None]] = []
+        self._election_seconds = election_seconds
         # The longest randomized election timeout
         self._election_sweeps = round(2 * election_seconds / SWEEP_SECONDS)
         self._timeout_sweeps = round(timeout_seconds / SWEEP_SECONDS)
@@ -396,6 +403,7 @@ class Pending:
         self._sweep_timer = self._loop.call_later(SWEEP_SECONDS, self._sweep)
         self.sweeps += 1
         self._sample_due = True
+        self._check_leader()
         for waiter in _take_due(self._waiters, self.sweeps):
             self.failed += 1
             error = self._timeouts.error()
@@ -407,12 +415,23 @@ class Pending:
             reader.answer(self._timeouts.error())
         self._drop_abandoned()
         self._held.sweep(self.sweeps)
-        self._leaderless_sweeps = 0 if self._reaches_leader() else self._leaderless_sweeps + 1
+
+    def _check_leader(self) -> None:
+        """Measure how long this member has had no leader, and reject what should fail over."""
+        if self._reaches_leader():
+            self._leaderless_sweeps = 0
+            self.outage_seconds = self._node.core.silent_timeouts * self._election_seconds
+        else:
+            self._leaderless_sweeps += 1
+            self.outage_seconds += SWEEP_SECONDS
+            for callback in self.on_leaderless:
+                callback()
         # A member that reaches a quorum can still be cut off from the quorum's leader.
         is_cut_off = self._leaderless_sweeps > self._election_sweeps or self._timeouts.is_cut_off()
         self._cut_off_sweeps = self._cut_off_sweeps + 1 if is_cut_off else 0
+        patience_seconds = PATIENCE_SECONDS * max(self._election_seconds, 1.0)
         # A member that is behind has no election to wait for.
-        if self._cut_off_sweeps * SWEEP_SECONDS > PATIENCE_SECONDS or self._reasons((BEHIND,)):
+        if self._cut_off_sweeps * SWEEP_SECONDS > patience_seconds or self._reasons((BEHIND,)):
             self._refuse_unsent()
 
     def _drop_abandoned(self) -> None:
@@ -432,13 +451,15 @@ class Pending:
         if self._node.core.leader or not self._timeouts.is_cut_off():
             text = "etcdserver: no leader"
         for request_id, proposal in list(self._waiters.items()):
-            if proposal.place is Place.QUEUED:
+            if proposal.place is Place.QUEUED and not proposal.can_wait(self.sweeps):
                 del self._waiters[request_id]
                 self.failed += 1
                 proposal.answer(NotSent(text))
-        for reader in _take_due(self._readers, _LAST_SWEEP - 1):
-            self.failed_reads += 1
-            reader.answer(NotSent(text))
+        for request_id, reader in list(self._readers.items()):
+            if reader.last_sweep != _LAST_SWEEP and not reader.can_wait(self.sweeps):
+                del self._readers[request_id]
+                self.failed_reads += 1
+                reader.answer(NotSent(text))
 
     def _answer_after_bug(self, done: Done, bug: Exception) -> None:
         """Report an exception from the handler `done`, then call it again with an error."""

@@ -51,6 +51,10 @@ class Waiter:
         # The client's message, or the command derived from it
         self.request = request
 
+    def can_wait(self, sweep: int) -> bool:
+        """Return whether the request stays pending although this member cannot serve it."""
+        return self.last_sweep > sweep and self.client is not None and self.client.is_patient
+
     def answer(self, result: Result) -> None:
         """Deliver the result, without letting a bug in the handler stop the member."""
         try:

@@ -5,19 +5,22 @@ must confirm that nothing is missing, because the state on disk may lack the las
 member applied, such as the revocation of a permission.
 
 Startup is usually quick, so requests are held for the first few seconds. If the member is still not
-ready by then, held and new requests fail with an explanation, so that clients can fail over.
+ready by then, held and new requests fail with an explanation, so that clients can fail over. A
+patient client (see `http/patience.py`) gets that explanation only when its request times out.
 """
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from typing import Final
 
+from pyetcd.base.scheduler import Client
 from pyetcd.moved import logger_name
 from pyetcd.protocol.v2_errors import EtcdError, RaftInternal
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.interfaces import Peers, RaftNode
-from pyetcd.server.requests.proposals import Pending, ReadDone
+from pyetcd.server.requests.proposals import SWEEP_SECONDS, Pending, ReadDone
 
 log = logging.getLogger(logger_name(__name__))
 
@@ -33,7 +36,7 @@ class Readiness:
 
     Invariants:
       1. Once ready, a member stays ready until it fails or stops.
-      2. A request waits for at most PATIENCE_SECONDS.
+      2. A request waits for at most PATIENCE_SECONDS, or the request timeout if it is patient.
     """
 
     def __init__(
@@ -58,13 +61,15 @@ class Readiness:
         self._peers = peers
         self._cluster = cluster
         self._loop = asyncio.get_running_loop()
-        self._waiting: list[ReadDone] = []
+        # The held requests, each with the first sweep in which it may be rejected
+        self._waiting: list[tuple[int, ReadDone]] = []
         # Why each peer rejects this member's connections, by peer ID
         self._rejections: dict[int, str] = {}
         # The error returned to requests while the member is not ready, set after PATIENCE_SECONDS
         self._refusal: RaftInternal | None = None
         self._has_ended = False
-        # The timer for `_lose_patience`
+        # The timers for `_reject_overdue` and `_lose_patience`
+        self._sweep_timer: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
         # The timer for `_complain`, which runs while there is no leader
         self._complaint: asyncio.TimerHandle | None = None
@@ -96,19 +101,21 @@ class Readiness:
         if self._has_ended:
             return
         self._has_ended = True
-        if self._timer is not None:
-            self._timer.cancel()
+        for timer in (self._sweep_timer, self._timer):
+            if timer is not None:
+                timer.cancel()
         self.is_ready = False
         self._stop_complaining()
         self._refusal = RaftInternal(cause)
         self._answer(self._refusal)
 
-    def wait(self, done: ReadDone) -> None:
+    def wait(self, done: ReadDone, client: Client | None = None) -> None:
         """Call `done` once the member is ready, or with an error that explains why it is not."""
-        if self.is_ready or self._refusal is not None:
+        is_patient = client is not None and client.is_patient
+        if self.is_ready or self._has_ended or (self._refusal is not None and not is_patient):
             self._loop.call_soon(done, None if self.is_ready else self._refusal)
         else:
-            self._waiting.append(done)
+            self._waiting.append((self._pending.last_sweep() if is_patient else 0, done))
 
     def on_rejected(self, peer_id: int, reason: str) -> None:
         self._rejections[peer_id] = reason
@@ -148,11 +155,15 @@ class Readiness:
             self._complaint = None
             self._last_complaint = "", 0.0
 
-    def _answer(self, error: RaftInternal | None) -> None:
+    def _answer(self, error: RaftInternal | None, sweep: float = math.inf) -> None:
+        """Respond to the requests that are due in `sweep`, by default to all."""
         waiting, self._waiting = self._waiting, []
-        for done in waiting:
-            # Use separate callbacks, so that a bug in one handler cannot affect the others.
-            self._loop.call_soon(done, error)
+        for last_sweep, done in waiting:
+            if last_sweep > sweep:
+                self._waiting.append((last_sweep, done))
+            else:
+                # Use separate callbacks, so that a bug in one handler cannot affect the others.
+                self._loop.call_soon(done, error)
 
     def _lose_patience(self) -> None:
         """Reject requests until the member is ready, and log the reason whenever it changes."""
@@ -163,9 +174,16 @@ class Readiness:
             self.reason = reason
             self._stop_complaining()
             self._complain()
+        is_first = self._refusal is None
         self._refusal = RaftInternal(f"etcdserver: {reason}")
-        self._answer(self._refusal)
+        if is_first:
+            self._reject_overdue()
         self._timer = self._loop.call_later(PATIENCE_SECONDS, self._lose_patience)
+
+    def _reject_overdue(self) -> None:
+        if not self.is_ready and not self._has_ended:
+            self._answer(self._refusal, self._pending.sweeps)
+            self._sweep_timer = self._loop.call_later(SWEEP_SECONDS, self._reject_overdue)
 
     def _missing(self) -> str:
         """Describe what this member is waiting for, naming the peers responsible, if any."""

@@ -41,7 +41,7 @@ class Backups:
             elif not request.answered:
                 answer_message(request, 503, refused.cause)
 
-        self._server.read_index(confirmed)
+        self._server.read_index(confirmed, request)
 
     def _begin(self, request: Request) -> None:
         server = self._server

@@ -132,7 +132,7 @@ def _after_start(
             if server.is_ready or unless():
                 handler(request)
             else:
-                server.wait_ready(partial(_go_on, handler, request))
+                server.wait_ready(partial(_go_on, handler, request), request)
 
         return handle
 

@@ -34,6 +34,8 @@ def checked(context: Context, row: Row, method: UnaryMethod) -> UnaryMethod:
     served = row.served
     waits_for_start = served is not Served.STARTING
     is_endless = row.lifetime is Lifetime.ENDLESS
+    is_endless_stream = is_endless and row.method.server_streams
+    store = context.state.store
 
     def checked(request: Message, call: Call) -> None:
         if is_endless:
@@ -41,12 +43,15 @@ def checked(context: Context, row: Row, method: UnaryMethod) -> UnaryMethod:
             call.on_cancel(_do_nothing)
         if reasons := server.reasons(REQUESTS):
             if NOT_READY in reasons and waits_for_start:
-                server.wait_ready(partial(_go_on, row, checked, request, call))
+                server.wait_ready(partial(_go_on, row, checked, request, call), call)
                 return
             if LEARNER in reasons and not _is_for_learners(served, request):
                 raise V3Error(*NOT_SUPPORTED_BY_LEARNERS)
-            leader_check.check(call)
-        if auth.enabled:
+            if not is_endless_stream:  # Streams have a grace period; see `LeaderCheck.add`.
+                leader_check.check(call)
+        if store.is_dropped and row.touches is Touches.KEYS and call.is_patient:
+            server.read_index(partial(_go_on, row, checked, request, call), call, request)
+        elif auth.enabled:
             guarded(request, call)
         else:
             method(request, call)
@@ -101,7 +106,7 @@ class _WaitingReceiver:
         self._has_ended = False
         self._has_left = False
         self._receiver: Receiver | None = None
-        server.wait_ready(self._go_on)
+        server.wait_ready(self._go_on, call)
 
     def on_message(self, request: Any) -> None:
         if self._receiver is not None and not self._messages:

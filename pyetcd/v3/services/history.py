@@ -58,7 +58,7 @@ class HistoryService(WaitingService):
             if not self.server.is_leader:
                 # A follower learns the leader's time from log entries. Commit an entry now, because
                 # an idle cluster has no recent ones.
-                result = await until(partial(self.server.propose, Sync(1)))
+                result = await until(partial(self.server.propose, Sync(1), client=call))
                 if isinstance(result, EtcdError):
                     raise unavailable(result)
             await self.catch_up(request, call)

@@ -67,17 +67,24 @@ class KeepAliveService(Service):
         if len(self.holders) > 2 * len(leases) + 1000:
             self.holders = {id: holder for id, holder in self.holders.items() if leases.get(id)}
 
-    def renew(self, renewal: "Renewal") -> None:
+    def renew(self, renewal: "Renewal", call: Call) -> None:
+        if call.is_patient:
+            # A shared command would be rejected early for the sake of the other clients.
+            self._propose([renewal], call)
+            return
         if not self._renewals:
             self.server.call_later(0, self._propose_renewals)
         self._renewals.append(renewal)
 
     def _propose_renewals(self) -> None:
         renewals, self._renewals = self._renewals, []
+        self._propose(renewals, None)
+
+    def _propose(self, renewals: "list[Renewal]", call: Call | None) -> None:
         command = RenewLeases(tuple([request.ID for _, request in renewals]))
         batch = _Batch(renewals, self.server.loop_time() + LATE_SECONDS)
         self._batches[batch] = None
-        self.server.propose(command, self.server.timed(partial(self._on_renewed, batch)))
+        self.server.propose(command, self.server.timed(partial(self._on_renewed, batch)), 0, call)
         if next(iter(self._batches)).is_late:
             self._on_late(batch)  # It is queued behind a late one, so there is no point in waiting.
         elif not self._is_timer_set:
@@ -151,7 +158,10 @@ class KeepAlive:
         # Whether the client has sent all its requests
         self._is_ended = False
         self._is_open = True
-        service.leader_check.add(call, self.fail)
+        service.leader_check.add(call, self.fail, self._is_waiting)
+
+    def _is_waiting(self) -> bool:
+        return self._waiting > 0
 
     def on_message(self, request: LeaseKeepAliveRequest) -> None:
         self._waiting += 1
@@ -167,8 +177,8 @@ class KeepAlive:
     def may_renew(self, request: LeaseKeepAliveRequest) -> bool:
         return self._service.guard.permits(request, self._call)
 
-    def _renew(self, request: LeaseKeepAliveRequest, _: Call) -> None:
-        self._service.renew((self, request))
+    def _renew(self, request: LeaseKeepAliveRequest, call: Call) -> None:
+        self._service.renew((self, request), call)
 
     def on_end(self) -> None:
         self._is_ended = True

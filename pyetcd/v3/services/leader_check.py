@@ -9,13 +9,18 @@ from typing import Final
 
 from pyetcd.protocol.v3_errors import NO_LEADER, V3Error
 from pyetcd.server.server import MemberServer
-from pyetcd.server.serving import LEADERLESS
+from pyetcd.server.serving import BEHIND, LEADERLESS
 from pyetcd.v3.transport.call import Call
 
-CHECK_SECONDS: Final = 1.0
-# The number of consecutive checks without a leader after which streams fail. This leaves enough
-# time for most elections to finish.
-MAX_MISSES: Final = 3
+# The following limits count election timeouts since the last contact with a leader. etcd needs up
+# to two to notice the loss, and closes its streams after three to five. We notice a crash at once,
+# but clients must not pay for that with their streams.
+NEW_STREAM_TIMEOUTS: Final = 2
+STREAM_TIMEOUTS: Final = 5
+# A stream with a pending renewal is closed sooner, because its lease depends on the failover.
+URGENT_STREAM_TIMEOUTS: Final = 3
+# A shorter election timeout counts as this, because outages are measured in quarters of a second.
+_MIN_TIMEOUT_SECONDS: Final = 0.5
 
 
 class LeaderCheck:
@@ -23,45 +28,40 @@ class LeaderCheck:
 
     def __init__(self, server: MemberServer) -> None:
         self._server = server
-        self._streams: dict[Call, Callable[[V3Error], None]] = {}
-        self._misses = 0
-        self._is_scheduled = False
+        self._streams: dict[Call, tuple[Callable[[V3Error], None], Callable[[], bool]]] = {}
+        seconds = server.config.election_milliseconds / 1000
+        self._timeout_seconds = max(seconds, _MIN_TIMEOUT_SECONDS)
+        server.pending.on_leaderless.append(self._check_streams)
 
     def check(self, call: Call) -> None:
         """Raise V3Error if the call needs a leader and there is none."""
-        if self._server.reasons(LEADERLESS) and _needs_leader(call):
+        if self._server.reasons(LEADERLESS) and needs_leader(call):
             raise V3Error(*NO_LEADER)
 
-    def add(self, call: Call, fail: Callable[[V3Error], None]) -> None:
+    def add(
+        self, call: Call, fail: Callable[[V3Error], None], is_urgent: Callable[[], bool] = bool
+    ) -> None:
         """If the stream requires a leader, arrange for `fail` to be called when the leader is lost.
 
-        Raises V3Error if the stream requires a leader and there is none now.
+        Raises V3Error instead if the leader is already lost, and no election is likely to help.
         """
-        self.check(call)
-        if _needs_leader(call):
-            self._streams[call] = fail
-            self._schedule()
+        if needs_leader(call):
+            if self._has_lasted(NEW_STREAM_TIMEOUTS) or self._server.reasons((BEHIND,)):
+                self.check(call)
+            self._streams[call] = fail, is_urgent
 
     def remove(self, call: Call) -> None:
         self._streams.pop(call, None)
 
-    def _schedule(self) -> None:
-        if not self._is_scheduled:
-            self._is_scheduled = True
-            self._server.call_later(CHECK_SECONDS, self._check_streams)
+    def _has_lasted(self, timeouts: int) -> bool:
+        return self._server.pending.outage_seconds > timeouts * self._timeout_seconds
 
     def _check_streams(self) -> None:
-        self._is_scheduled = False
-        self._misses = self._misses + 1 if self._server.reasons(LEADERLESS) else 0
-        if self._misses >= MAX_MISSES:
-            streams, self._streams = self._streams, {}
-            for fail in streams.values():
+        for call, (fail, is_urgent) in list(self._streams.items()):
+            if self._has_lasted(URGENT_STREAM_TIMEOUTS if is_urgent() else STREAM_TIMEOUTS):
+                self.remove(call)
                 fail(V3Error(*NO_LEADER))
-        if self._streams:
-            self._schedule()
-        else:
-            self._misses = 0
 
 
-def _needs_leader(call: Call) -> bool:
+def needs_leader(call: Call) -> bool:
     return call.metadata("hasleader") == "true"

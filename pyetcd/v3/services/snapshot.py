@@ -33,7 +33,9 @@ class SnapshotService(WaitingService):
         charge(call, _ENCODER_BYTES)
         # Mark the call as cancellable before the first wait, so that the client's deadline applies.
         call.on_cancel(lambda: None)
-        if (refused := await until(self.server.read_index)) is not None:
+        if (
+            refused := await until(lambda done: self.server.read_index(done, call, request))
+        ) is not None:
             # Continue anyway, as etcd does, because this may be the last surviving member.
             log.warning(
                 "the snapshot for %s may be outdated: %s", call.remote_address, refused.cause

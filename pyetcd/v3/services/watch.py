@@ -180,7 +180,7 @@ class WatchStream:
         # The client sent a token, so auth may have been enabled without this member knowing yet.
         # Catch up first, or the watch would be created without a user and cancelled later.
         admit = partial(guard.admit_now, request, self.call, create, refuse, login=login)
-        service.server.read_index(admit)
+        service.server.read_index(admit, self.call, request)
 
     def _create(self, login: Login | None, request: WatchCreateRequest, call: Call) -> None:
         self._is_admitting = False

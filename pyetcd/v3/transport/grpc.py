@@ -181,6 +181,10 @@ class GrpcCall(Http2Stream):
     def method_name(self) -> str:
         return ""  # The call is for an unknown method.
 
+    @property
+    def is_patient(self) -> bool:
+        return False  # A gRPC client would keep its streams on a silent member.
+
     def metadata(self, name: str) -> str:
         return self.headers.get(name.encode(), b"").decode("utf-8", "replace")
 

@@ -82,6 +82,10 @@ class HttpCall:
         return self.is_closed or self._request.has_left
 
     @property
+    def is_patient(self) -> bool:
+        return self._request.is_patient
+
+    @property
     def is_closed(self) -> bool:
         return self._has_ended or (self._stream is not None and self._stream.is_closed)
 

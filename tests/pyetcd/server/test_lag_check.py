@@ -147,7 +147,7 @@ def test_election_observer_that_requires_a_leader_is_closed_too(monkeypatch):
     observer = client.begin("Election.Observe", LeaderRequest(b"e"), hasleader="true")
     cluster.run(0.1)
     slow_apply(cluster, client.member, monkeypatch)
-    write_for(cluster, 10)
+    write_for(cluster, 14)
     assert observer.ended == NO_LEADER
 
 

@@ -39,6 +39,7 @@ class RecordedCall:
     has_certificate = False
     method_name = ""
     has_left = False
+    is_patient = False
     budget_bytes = 1 << 40
     patience_seconds = UNREAD_SECONDS
 

@@ -22,7 +22,7 @@ class StartingServer:
     def reasons(self, selection):
         return [] if self.is_ready else [NOT_READY]
 
-    def wait_ready(self, done):
+    def wait_ready(self, done, client):
         self.start = done
 
 

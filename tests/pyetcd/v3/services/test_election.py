@@ -16,7 +16,7 @@ from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RangeRe
 from pyetcd.protocol.v3_errors import LEASE_NOT_FOUND, NO_LEADER, UNKNOWN
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.services.election import NO_ELECTED_LEADER, NOT_LEADER
-from pyetcd.v3.services.leader_check import MAX_MISSES
+from pyetcd.v3.services.leader_check import STREAM_TIMEOUTS
 from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from tests.pyetcd.server.cluster import SimulatedCluster
@@ -88,7 +88,7 @@ def test_only_an_observer_that_requires_a_raft_leader_is_closed_without_one(monk
     cluster.run(0.1)
     with monkeypatch.context() as patch:
         patch.setattr(MemberServer, "_is_reachable", lambda *_: False)
-        cluster.run(MAX_MISSES + 1)
+        cluster.run(STREAM_TIMEOUTS + 1)
         assert client.ask("KV.Range", RangeRequest(b"e", serializable=True)).header
     assert [observer.ended for observer in observers] == [NO_LEADER, None]
     campaign(client, 1, b"one")

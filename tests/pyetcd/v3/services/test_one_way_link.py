@@ -22,8 +22,9 @@ def test_member_reports_no_leader_until_it_can_send_again():
     read = client.begin("KV.Range", RangeRequest(b"k"))
     cluster.run(4)
     assert member.server.node.core.leader == leader.server.member_id
-    assert [stream.ended for stream in streams] == [NO_LEADER, None]
     assert (write.ended, read.ended) == (NOT_SENT, NO_LEADER)
+    cluster.run(1.5)
+    assert [stream.ended for stream in streams] == [NO_LEADER, None]
     assert client.ask("KV.Put", PutRequest(b"k"), hasleader="true") == NO_LEADER
     assert (member.server.leader, other.server.leader) == (0, leader.server.member_id)
 

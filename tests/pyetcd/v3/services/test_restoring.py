@@ -80,6 +80,19 @@ def test_reads_fail_until_the_snapshot_is_restored(client):
     assert client.ask("KV.Range", ONE).kvs[0].value == OLD_VALUE
 
 
+def test_patient_client_waits_until_the_snapshot_is_restored(client, monkeypatch):
+    monkeypatch.setattr(RecordedCall, "is_patient", True)
+    # Raft confirms no read during a real restore.
+    confirmations = []
+    monkeypatch.setattr(client.member.server.node, "read_index", confirmations.append)
+    steps = begin_restore(client)
+    call = client.begin("KV.Range", ONE)
+    finish(steps)
+    confirmations[0]()
+    client.cluster.run(0.1)
+    assert call.messages[0].kvs[0].value == OLD_VALUE
+
+
 def test_keys_are_dropped_only_if_they_and_their_history_exceed_the_threshold(client, monkeypatch):
     monkeypatch.setattr(api, "MAX_DOUBLED_BYTES", 10_000)
     steps = begin_restore(client)

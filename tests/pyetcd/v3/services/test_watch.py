@@ -21,8 +21,6 @@ from pyetcd.protocol.messages.rpc import (
     WatchRequest,
 )
 from pyetcd.protocol.v3_errors import NO_LEADER, UNAVAILABLE
-from pyetcd.server.server import MemberServer
-from pyetcd.v3.services.leader_check import MAX_MISSES
 from pyetcd.v3.services.watch import DUPLICATE_ID, STOPPED_PER_STEP, STREAM_BYTES, WATCH_BYTES
 from pyetcd.v3.services.watch_delivery import HISTORY_LIMIT, WATCHES_PER_STEP, OneWatch
 from pyetcd.v3.store.ranges import PAGE_BYTES
@@ -488,26 +486,6 @@ def test_stream_that_requires_a_leader_is_closed_without_one():
     call.take()
     put(cluster)
     assert not call.messages
-
-
-def test_only_consecutive_seconds_without_a_leader_close_a_stream(monkeypatch):
-    cluster = SimulatedCluster(1)
-    client = Client(cluster, cluster.leader)
-
-    def lose_leader(seconds: float) -> None:
-        with monkeypatch.context() as patch:
-            patch.setattr(MemberServer, "_is_reachable", lambda *_: False)
-            cluster.run(seconds)
-
-    for _ in range(2):
-        call, _ = client.open("Watch.Watch", hasleader="true")
-        cluster.run(0.5)
-        for _ in range(2):
-            lose_leader(MAX_MISSES - 1)
-            cluster.run(1)
-        assert call.ended is None
-        lose_leader(MAX_MISSES)
-        assert call.ended == NO_LEADER
 
 
 @pytest.mark.slow

@@ -1,0 +1,78 @@
+"""A stream that requires a leader survives every outage that it survives on etcd."""
+
+import pytest
+
+from pyetcd.protocol.messages.election import LeaderRequest
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest
+from pyetcd.protocol.v3_errors import NO_LEADER, V3Error
+from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.v3.services.clients import Client
+
+
+def cluster_with_timeout(seconds):
+    return SimulatedCluster(tick_us=seconds * 100_000, start_seconds=4 * seconds)
+
+
+def open_streams(client):
+    return [
+        client.open("Watch.Watch", hasleader="true")[0],
+        client.open("Lease.LeaseKeepAlive", hasleader="true")[0],
+        client.begin("Election.Observe", LeaderRequest(b"e"), hasleader="true"),
+    ]
+
+
+def kill_others(cluster, member):
+    for other in cluster.running():
+        if other is not member:
+            cluster.kill(other)
+
+
+def test_stream_that_is_opened_during_an_election_survives():
+    cluster = cluster_with_timeout(1)
+    client = Client(cluster, cluster.followers[0])
+    cluster.kill(cluster.leader)
+    cluster.run(0.02)
+    assert client.member.server.leader == 0
+    streams = open_streams(client)
+    cluster.run(10)
+    assert [stream.ended for stream in streams] == [None] * 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("timeout", [1, 4])
+@pytest.mark.parametrize("fault", [kill_others, SimulatedCluster.isolate])
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_every_outage_closes_the_streams_after_five_election_timeouts(timeout, fault, is_leader):
+    cluster = cluster_with_timeout(timeout)
+    for _ in range(2):
+        client = Client(cluster, cluster.leader if is_leader else cluster.followers[0])
+        streams = open_streams(client)
+        cluster.run(1)
+        fault(cluster, client.member)
+        cluster.run(1.7 * timeout)
+        streams.append(client.open("Watch.Watch", hasleader="true")[0])
+        cluster.run(0.8 * timeout)
+        with pytest.raises(V3Error, match="no leader"):
+            client.open("Watch.Watch", hasleader="true")
+        cluster.run(2.2 * timeout)
+        assert [stream.ended for stream in streams] == [None] * 4
+        cluster.run(0.8 * timeout)
+        assert [stream.ended for stream in streams] == [NO_LEADER] * 4
+        cluster.heal()
+        cluster.restart()
+        cluster.run(6 * timeout)
+
+
+@pytest.mark.parametrize("timeout", [1, 4])
+@pytest.mark.parametrize("fault", [kill_others, SimulatedCluster.isolate])
+def test_pending_renewal_fails_over_after_three_election_timeouts(timeout, fault):
+    cluster = cluster_with_timeout(timeout)
+    client = Client(cluster, cluster.followers[0])
+    stream, requests = client.open("Lease.LeaseKeepAlive", hasleader="true")
+    fault(cluster, client.member)
+    cluster.run(timeout)
+    requests.on_message(LeaseKeepAliveRequest(1))
+    cluster.run(1.7 * timeout)
+    assert stream.ended is None
+    cluster.run(0.8 * timeout)
+    assert stream.ended is not None

@@ -4,6 +4,9 @@ A renewal goes to the preferred endpoint. If that fails or hangs, the client tri
 endpoints in quick succession without giving up on earlier attempts, since a slow response is as
 good as a fast one. One second in which any member works is therefore enough to renew.
 
+A routine renewal, which follows no recent outage, first waits as long as an election takes. While
+the leader hangs, no other member can help, and a burst of TLS handshakes would delay the election.
+
 To survive an outage of nearly a whole TTL that can begin at any moment, a client would have to
 renew about twice a second, whatever the TTL. Since every renewal is a log entry, the client renews
 only four times per TTL, and retries aggressively once a renewal is due.
@@ -35,6 +38,8 @@ _ROUND_SECONDS: Final = 0.6
 # The timeout of an attempt. By default, members give up on a request after this time too.
 _ATTEMPT_SECONDS: Final = 7.0
 _MIN_INTERVAL_SECONDS: Final = 0.2
+# How long a routine renewal may hang before it is retried, unless its TTL is too short for that
+ELECTION_SECONDS: Final = 2.5
 # Over HTTP/1.1, each attempt takes a connection, so only this many renewals are sent at once.
 _MAX_MAIN_ATTEMPTS: Final = 100
 
@@ -85,10 +90,14 @@ class Renewal:
     async def run(self, renewals: "Renewals", renew: Renew) -> None:
         """Renew periodically, and return once the TTL has expired here or on the server."""
         while self.seconds_left:
-            await asyncio.sleep(self._renewed_at + self._interval() - time.monotonic())
+            interval = self._interval()
+            await asyncio.sleep(self._renewed_at + interval - time.monotonic())
             if not self.seconds_left:
                 return
-            with renewals.race(renew) as race:
+            is_routine = interval == self._ttl_seconds / RENEWALS_PER_TTL
+            spare_seconds = self.seconds_left - max(self._ttl_seconds / 2, ELECTION_SECONDS)
+            grace_seconds = min(spare_seconds, ELECTION_SECONDS) if is_routine else 0
+            with renewals.race(renew, grace_seconds) as race:
                 await asyncio.wait([race.winner], timeout=self.seconds_left)
             # Ignore a response that is too late, because the program may have seen the expiry.
             if not race.winner.done() or not self.seconds_left:
@@ -113,7 +122,7 @@ class Renewal:
 class _Race:
     """One renewal: its main attempt, and any retries beside it. The first response wins."""
 
-    def __init__(self, renew: Renew) -> None:
+    def __init__(self, renew: Renew, grace_seconds: float) -> None:
         self._renew = renew
         # When the winning attempt was sent, its TTL, and whether it was a retry
         self.winner: asyncio.Future[tuple[float, float, bool]]
@@ -123,6 +132,13 @@ class _Race:
         self.main_sent_at = math.inf
         self.retries: set[asyncio.Task[None]] = set()
         self.tried_at = time.monotonic()
+        self._grace_ends_at = self.tried_at + grace_seconds
+
+    @property
+    def needs_retry(self) -> bool:
+        return time.monotonic() >= self._grace_ends_at or (
+            self.main is not None and self.main.done()
+        )
 
     async def attempt(self, url: str, *, is_retry: bool) -> bool:
         """Send the renewal to an endpoint, and return whether this attempt has won."""
@@ -156,9 +172,12 @@ class Renewals:
         self._timer: asyncio.TimerHandle | None = None
 
     @contextmanager
-    def race(self, renew: Renew) -> Iterator[_Race]:
-        """Attempt one renewal again and again while the block runs."""
-        race, endpoints = _Race(renew), self._endpoints
+    def race(self, renew: Renew, grace_seconds: float = 0) -> Iterator[_Race]:
+        """Attempt one renewal again and again while the block runs.
+
+        The retries begin once the main attempt has failed, or has taken `grace_seconds`.
+        """
+        race, endpoints = _Race(renew, grace_seconds), self._endpoints
         race.main = asyncio.create_task(self._send_main(race, is_retry=False))
         self._races[race] = None
         if self._timer is None:
@@ -188,15 +207,17 @@ class Renewals:
 
     def _retry(self, position: int) -> None:
         """Retry the renewal that has waited longest, at the endpoint with this position."""
-        race, urls = next(iter(self._races)), self._endpoints.urls
+        race = next((race for race in self._races if race.needs_retry), None)
+        urls = self._endpoints.urls
         # With many leases, some renewal is always in flight, but none of them is overdue.
-        if time.monotonic() - race.tried_at >= self._step_seconds / 2:
+        if race is not None and time.monotonic() - race.tried_at >= self._step_seconds / 2:
             self._races[race] = self._races.pop(race)
             race.tried_at = time.monotonic()
             task = asyncio.create_task(self._send_retry(race, urls[position % len(urls)]))
             race.retries.add(task)
             task.add_done_callback(race.retries.discard)
-        self._plan_retry(position + 1)
+            position += 1
+        self._plan_retry(position)
 
     async def _send_retry(self, race: _Race, url: str) -> None:
         """Send a retry. If it wins, repeat the main attempts that failed or lag at `url`."""

@@ -10,7 +10,7 @@ import pytest
 
 from pyetcd.client import Unavailable
 from pyetcd.client.endpoints import Endpoints, Ranked
-from pyetcd.client.renewal import Renewal, Renewals
+from pyetcd.client.renewal import ELECTION_SECONDS, Renewal, Renewals
 from tests.support.virtual_time import virtual
 
 TTL = 20
@@ -64,8 +64,9 @@ class Members:
 @pytest.mark.parametrize("count", [1, 3, 5])
 @virtual
 async def test_lease_survives_if_any_member_works_for_one_second(monkeypatch, count, hangs):
+    first_retry = TTL / 4 + (ELECTION_SECONDS if hangs else 0)
     for working in range(count):
-        for tenth in range(10 * TTL // 4, 10 * (TTL - 1), 7):
+        for tenth in range(int(10 * first_retry), 10 * (TTL - 1), 7):
 
             def works(number, seconds, working=working, start=tenth / 10):
                 return number == working and start <= seconds <= start + 1
@@ -100,6 +101,28 @@ async def test_healthy_lease_is_renewed_four_times_per_ttl_even_after_an_outage(
     members.requests = 0
     await asyncio.sleep(5 * TTL)
     assert members.requests == 20
+
+
+@virtual
+async def test_election_causes_no_retry_unless_the_lease_is_short_or_was_just_in_danger(
+    monkeypatch,
+):
+    async def count_retries(seconds):
+        members.latency, members.most_in_flight = 2, 0
+        await asyncio.sleep(seconds)
+        members.latency = 0.05
+        return members.most_in_flight - 1
+
+    members = Members(monkeypatch, 3, lambda _, seconds: not 19 < seconds < 29)
+    members.keep()
+    assert await count_retries(10) == 0
+    await asyncio.sleep(20)
+    assert await count_retries(3) > 0
+    await asyncio.sleep(TTL)
+    assert await count_retries(10) == 0
+    members.ttl = 4
+    await asyncio.sleep(TTL)
+    assert await count_retries(2) > 0
 
 
 @virtual

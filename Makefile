@@ -24,6 +24,7 @@ CONDA := build/conda/installed.stamp
 CONDA_RUNTIME := build/conda-wheel/runtime.stamp
 CONDA_WHEEL := build/conda-wheel/installed.stamp
 SEAWEEDFS := build/seaweedfs/installed.stamp
+NEWEST_ETCD := build/etcd/installed.stamp
 HELM := build/helm/installed.stamp
 PYTHON_ETCD3 := build/python-etcd3/installed.stamp
 KUBERNETES := build/kubernetes/installed.stamp
@@ -88,6 +89,7 @@ Builds and tools
   wheel              compile pyetcd into build/wheel
   release            build the files of a release in dist
   venv               create .venv
+  etcd               build etcd 3.7 for the extended tests
   helm               install Helm for the tests of the chart
   seaweedfs          install an S3 server for the tests of backups
   python-etcd3       install python-etcd3 for the tests of its replacement
@@ -97,7 +99,7 @@ endef
 .PHONY: help setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: test-slow-faults test-slow-backups test-slow-clients test-slow-sim test-slow-scripts test-extended
-.PHONY: sim-coordination sim-links long-run test-kubernetes test-machines helm python-etcd3
+.PHONY: sim-coordination sim-links long-run test-kubernetes test-machines etcd helm python-etcd3
 .PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages client lock ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -164,7 +166,7 @@ test-slow-others: $(TOOLS)
 ON_WINDOWS := -p pyetcd.client -p pyetcd.ctl -p pyetcd.testing -m pyetcd.pytest_plugin -m pyetcd.cli
 
 # What CI leaves out to stay within 45 minutes. CONTRIBUTING.md says which tests belong here.
-test-extended: $(TOOLS) $(SEAWEEDFS) site test-wheel test-pure
+test-extended: $(TOOLS) $(NEWEST_ETCD) $(SEAWEEDFS) site test-wheel test-pure
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 $(ON_WINDOWS)
 	$(PYTEST) -m extended --durations=10 --timeout=900
@@ -416,6 +418,16 @@ $(CONDA_RUNTIME): override PYTHON := build/conda/bin/python
 $(CONDA_RUNTIME): $(CONDA)
 # The newest dependencies instead of the locked ones, because those are what pip installs for users.
 $(CONDA_RUNTIME) $(CONDA_WHEEL): CONSTRAINT :=
+
+etcd: $(NEWEST_ETCD)
+
+# `go install` rejects etcd's modules, so they are built as dependencies of an empty one.
+$(NEWEST_ETCD):
+	mkdir -p $(@D) && echo 'module etcd' >$(@D)/go.mod
+	go -C $(@D) get $(foreach name,server etcdctl etcdutl,go.etcd.io/etcd/$(name)/v3@v3.7.4)
+	go -C $(@D) build -buildvcs=false -o bin/ $(foreach name,server etcdctl etcdutl,go.etcd.io/etcd/$(name)/v3)
+	mv $(@D)/bin/server $(@D)/bin/etcd
+	touch $@
 
 helm: $(HELM)
 

@@ -21,6 +21,7 @@ import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack, suppress
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn, Protocol, TypeVar
 
 from pyetcd.base.certificates.contexts import TlsError
@@ -79,7 +80,10 @@ _ADVICE: Final[dict[str | int, str]] = {
     errno.EADDRNOTAVAIL: "listen on an address of this machine (see ip address)",
     "in use by another process": "stop that process, or use another --data-dir",
     "is an old copy": "--initial-cluster-state=auto does that automatically",
-    "holds the log of etcd": "to copy its keys there, see pyetcdctl snapshot restore --help",
+    "holds the log of etcd": (
+        "to copy its keys there, see pyetcdctl snapshot restore --help; to convert a single member"
+        " in place, set --take-over-data-dir (ETCD_TAKE_OVER_DATA_DIR=true)"
+    ),
 }
 
 
@@ -345,6 +349,8 @@ def _with_advice(error: Exception) -> str:
         reason = reason.lower()
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
         advice = "free some space" if is_full else "check the path and its permissions"
+        if isinstance(error, PermissionError) and sys.platform != "win32":
+            advice += f": {_ownership_advice(Path(error.filename))}"
         return f"cannot use {error.filename}: {reason}; {advice}"
     if isinstance(error, CorruptRecord):
         return f"{error}; run pyetcdctl doctor DATA-DIR for advice"
@@ -355,6 +361,19 @@ def _with_advice(error: Exception) -> str:
         if (key in str(error) if isinstance(key, str) else key == code)
     ]
     return "; ".join([str(error), *found])
+
+
+def _ownership_advice(path: Path) -> str:
+    assert sys.platform != "win32"
+    path = path.absolute()
+    visible = next(filter(os.path.exists, (path, *path.parents)))
+    user, owner = os.geteuid(), visible.stat().st_uid
+    if user == owner:
+        return f"pyetcd runs as UID {user}, which needs to read and write {visible}"
+    return (
+        f"pyetcd runs as UID {user}, but {visible} belongs to UID {owner}; run chown -R {user} on"
+        f' the data directory, or run pyetcd as its owner (in a Compose file, user: "{owner}")'
+    )
 
 
 def die(error: BaseException) -> NoReturn:

@@ -5,7 +5,8 @@
 revision it will start.
 `doctor.py` examines a data directory and repairs its log. These modules access a member's files
 through `raft`'s inspection functions, and print nothing; `live.py` copes with a running member.
-`etcd/` reads etcd's files. `archive/` implements scheduled and continuous backups, which
+`etcd/` reads etcd's files, and `takeover.py` converts them in place.
+`archive/` implements scheduled and continuous backups, which
 `newest.py` restores when a member has no data. `branch_choice.py` decides which backups are
 current, for such members and for all restores.
 """

@@ -17,7 +17,7 @@ from pyetcd.base.step_size import StepSize
 from pyetcd.base.system.files import flush_directory
 from pyetcd.config.audit import AUDIT_DIRECTORY
 from pyetcd.server.branches import revision_floor
-from pyetcd.server.startup.data_dir import SET_ASIDE, UNFINISHED
+from pyetcd.server.startup.data_dir import ETCD_ORIGINAL, SET_ASIDE, UNFINISHED
 from pyetcd.server.startup.new_id import NAME as NEW_MEMBER_ID
 from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 
@@ -26,7 +26,7 @@ SKIPPED_REVISIONS: Final = revision_floor.SKIPPED_REVISIONS
 
 # Subdirectories that are ignored when looking for member data. They include lost+found, which
 # exists if the data directory is a mount point and which only root can read.
-_OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, AUDIT_DIRECTORY, "lost+found")
+_OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, ETCD_ORIGINAL, AUDIT_DIRECTORY, "lost+found")
 # Release 1.4 creates "forced" when it starts with --force-new-cluster.
 _FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, "forced", "LOCK")
 _BATCH_ENTRIES: Final[StepSize] = 1000

@@ -66,7 +66,7 @@ class Bcrypt:
 
     def hash(self, password: bytes, done: Callable[[str], None]) -> None:
         loop = asyncio.get_running_loop()
-        future = loop.run_in_executor(self._pool, _hash, password, self._rounds)
+        future = loop.run_in_executor(self._pool, hash_password, password, self._rounds)
         future.add_done_callback(lambda made: done(made.result()))
 
     def check(
@@ -145,7 +145,8 @@ class _Queue:
         return check
 
 
-def _hash(password: bytes, rounds: int) -> str:
+def hash_password(password: bytes, rounds: int) -> str:
+    """Return a hash with a new salt. This blocks, so a running member uses `Passwords`."""
     salt = bcrypt.gensalt(rounds, _PREFIX)
     return bcrypt.hashpw(password[:VISIBLE_BYTES], salt).decode("ascii")
 

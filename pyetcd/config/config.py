@@ -210,6 +210,7 @@ class Config:
     # machine's memory lowers neither.
     is_quota_given: bool = False
     is_connection_quota_given: bool = False
+    takes_over_data_dir: bool = False
 
     @property
     def min_connection_quota_bytes(self) -> int:
@@ -353,6 +354,7 @@ def config_from(settings: Settings, environ: Mapping[str, str]) -> Config:
         discovery_proxy=read_discovery_proxy(settings),
         falls_back_to_proxy=settings.text("discovery-fallback") == "proxy",
         proxy=_proxy(settings),
+        takes_over_data_dir=settings.switch("take-over-data-dir"),
         force_new_cluster=settings.switch("force-new-cluster"),
         force_bump=_force_bump(settings),
         enable_v2=settings.switch("enable-v2"),

@@ -131,6 +131,9 @@ data-dir TEXT
     the member stops
 wal-dir TEXT
     separate directory for the write-ahead log (WAL), for example on a faster disk
+take-over-data-dir SWITCH false
+    if the data directory belongs to a stopped single-member etcd, convert it and keep the original
+    in its subdirectory etcd-original
 snapshot-count NUMBER 10000
     number of log entries between snapshots. A lower value shortens restarts but increases disk
     writes. Unless this flag is set, the log must also reach 16 MiB or 100000 entries

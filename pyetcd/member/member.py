@@ -42,8 +42,10 @@ from pyetcd.moved import logger_name
 from pyetcd.server.cluster.cluster_version import ANNOUNCEMENT
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.leadership.leader_priority import introduce
+from pyetcd.server.memory.plan import choose_plan
 from pyetcd.server.peer_events import PeerEvents
 from pyetcd.server.server import MemberServer
+from pyetcd.server.startup.data_dir import TAKEOVER
 from pyetcd.server.traffic import CountedTransport
 from pyetcd.v3.services.tokens import check_keys
 from raft.transport import Transport, Tuning
@@ -213,6 +215,9 @@ class RunningMember:
             config = without_busy_legacy_ports(config, config.listen_client_urls + peer_urls)
             local = replace(config, listen_peer_urls=()) if environment.peer_network else config
             ports = BoundPorts.bind(local, sockets, opened)
+            if not config.is_in_memory:
+                # This comes after the checks above, so that wrong flags leave etcd's data alone.
+                await _take_over_if_needed(config, environment)
             real_network = bootstrap.real_network(certificates.peers.client)
 
             def open_ports(waiting: Waiting) -> WaitingPorts:
@@ -452,6 +457,18 @@ async def _wait_for_last_write(storage: raft.StorageConfig) -> None:
                 storage.directory,
             )
         await asyncio.sleep(LOCK_SECONDS)
+
+
+async def _take_over_if_needed(config: Config, environment: Environment) -> None:
+    if config.takes_over_data_dir or (config.data_dir / TAKEOVER).exists():
+        # Import lazily to keep startup fast.
+        from pyetcd.backup.takeover import take_over
+
+        environment.on_stage(lambda: f"converting the data of etcd in {config.data_dir}")
+        limit = environment.memory_limit
+        container = limit() if callable(limit) else limit
+        memory = choose_plan(config, container, environment.machine_memory())
+        await asyncio.to_thread(take_over, config, memory)
 
 
 def _core_config(config: Config, member_id: int) -> raft.CoreConfig:

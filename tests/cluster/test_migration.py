@@ -1,17 +1,26 @@
 """Data moves from pyetcd to real etcd and back, and stays the same."""
 
-import os
-import shutil
-import subprocess
 import sys
 from base64 import b64encode
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import pytest
 
-from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
-from scripts.harness.real_etcd import ETCD, ETCDCTL, ETCDUTL
+from scripts.harness.processes import OTHER_SERVER, Cluster, wait_for
+from tests.cluster.migration import (
+    Control,
+    Etcd,
+    add_users,
+    call,
+    check_users,
+    contents,
+    fill,
+    leases,
+    revision_of,
+    run,
+    versions,
+)
 
 pytestmark = [
     pytest.mark.slow,
@@ -19,41 +28,7 @@ pytestmark = [
 ]
 
 
-class Etcd(NamedTuple):
-    """The programs of one version of etcd."""
-
-    server: str
-    client: str
-    # The program that restores snapshots
-    restorer: str
-
-
-def versions() -> list[Any]:
-    """Return etcd 3.4, which is Debian's, and 3.5 from PyPI."""
-    debian = [shutil.which(name) or "" for name in ("etcd", "etcdctl", "etcdctl")]
-    found = {"3.4": Etcd(*debian), "3.5": Etcd(str(ETCD), str(ETCDCTL), str(ETCDUTL))}
-    return [
-        pytest.param(
-            etcd,
-            id=version,
-            marks=pytest.mark.skipif(
-                not Path(etcd.server).is_file(), reason=f"etcd {version} is not installed"
-            ),
-        )
-        for version, etcd in found.items()
-    ]
-
-
-each_version = pytest.mark.parametrize("etcd", versions())
-
-
-def run(*command: object) -> str:
-    environment = os.environ | {"ETCDCTL_API": "3"}
-    done = subprocess.run(
-        [*map(str, command)], env=environment, capture_output=True, text=True, timeout=60
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+each_version = pytest.mark.parametrize("etcd", versions("3.4", "3.5"))
 
 
 def etcd_cluster(directory: Path, etcd: Etcd) -> Cluster:
@@ -62,55 +37,6 @@ def etcd_cluster(directory: Path, etcd: Etcd) -> Cluster:
     cluster = Cluster(directory, size=1, flags=["-enable-v2", "-snapshot-count", "20"])
     cluster.members[0].command = [etcd.server]
     return cluster
-
-
-def call(member: Member, path: str, **fields: object) -> dict[str, Any]:
-    """Call a method of the v3 API. Bytes become base64."""
-    body = {
-        name: b64encode(value).decode() if isinstance(value, bytes) else value
-        for name, value in fields.items()
-    }
-    answer = member.request("POST", f"/v3/{path}", body=body)
-    assert answer.status == 200, answer.body
-    return answer.json()
-
-
-def contents(member: Member, revision: int = 0) -> list[dict[str, str]]:
-    """Return all keys with their revisions, versions, values and leases."""
-    return call(member, "kv/range", key=b"\0", range_end=b"\0", revision=revision)["kvs"]
-
-
-def leases(member: Member) -> dict[str, tuple[str, set[str]]]:
-    """Return the TTL and the keys of each lease."""
-    found = {}
-    for lease in call(member, "lease/leases")["leases"]:
-        answer = call(member, "lease/timetolive", ID=lease["ID"], keys=True)
-        found[lease["ID"]] = answer["grantedTTL"], set(answer.get("keys", ()))
-    return found
-
-
-def revision_of(member: Member) -> int:
-    return int(call(member, "kv/range", key=b"a")["header"]["revision"])
-
-
-def fill(member: Member) -> int:
-    """Write keys of all kinds, and return the revision of a compaction in between."""
-    for lease, ttl in (("77", 600), ("78", 900)):
-        call(member, "lease/grant", ID=lease, TTL=ttl)
-    for number in range(50):
-        key, value = b"key/%d" % (number * 7 % 30), b"%d" % number * (number % 9)
-        call(member, "kv/put", key=key, value=value, lease="77" if number % 30 < 3 else "0")
-    call(member, "kv/deleterange", key=b"key/1", range_end=b"key/2")
-    call(member, "kv/put", key=b"large", value=bytes(range(256)) * 40)
-    compacted = revision_of(member) - 20
-    call(member, "kv/compaction", revision=compacted)
-    puts = [
-        {"requestPut": {"key": b64encode(b"txn/%d" % position).decode()}} for position in range(20)
-    ]
-    call(member, "kv/txn", success=puts)
-    call(member, "kv/deleterange", key=b"txn/0")
-    call(member, "kv/put", key=b"last", value=b"1")
-    return compacted
 
 
 def restore_by_etcd(etcd: Etcd, path: Path, cluster: Cluster) -> None:
@@ -191,40 +117,6 @@ def test_killed_etcd_member_is_replaced_by_pyetcd(tmp_path: Path, etcd: Etcd) ->
         assert found[: len(expected)] == expected
         assert [kv["key"] for kv in found[len(expected) :]] == new_keys
         assert leases(member) == old_leases
-
-
-class Control:
-    """Runs etcdctl as a user."""
-
-    def __init__(self, etcd: Etcd, member: Member) -> None:
-        self.command = [etcd.client, "--endpoints", member.client_url]
-
-    def run(self, *words: object, user: str = "") -> str:
-        return run(*self.command, *(["--user", user] if user else []), *words)
-
-    def refusal(self, *words: object, user: str) -> str:
-        """Run a command that must fail, and return its error."""
-        with pytest.raises(AssertionError) as failure:
-            self.run(*words, user=user)
-        return str(failure.value)
-
-
-def add_users(control: Control) -> None:
-    control.run("user", "add", "root:secret")
-    control.run("user", "add", "anna:password")
-    control.run("role", "add", "writer")
-    control.run("role", "grant-permission", "writer", "readwrite", "a", "b")
-    control.run("user", "grant-role", "anna", "writer")
-    control.run("auth", "enable")
-    control.run("put", "a1", "1", user="anna:password")
-
-
-def check_users(control: Control) -> None:
-    assert control.run("get", "a1", user="anna:password") == "a1\n1\n"
-    control.run("put", "a2", "2", user="anna:password")
-    assert "permission denied" in control.refusal("put", "b", "1", user="anna:password")
-    assert "authentication failed" in control.refusal("put", "a1", "1", user="anna:wrong")
-    assert "writer" in control.run("user", "get", "anna", user="root:secret")
 
 
 @each_version

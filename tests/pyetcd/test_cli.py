@@ -138,7 +138,8 @@ def cannot_listen(text: str, code: int) -> ListenError:
         (
             RaftError("a.etcd holds the log of etcd: use another directory"),
             "a.etcd holds the log of etcd: use another directory; to copy its keys there, see"
-            " pyetcdctl snapshot restore --help",
+            " pyetcdctl snapshot restore --help; to convert a single member in place, set"
+            " --take-over-data-dir (ETCD_TAKE_OVER_DATA_DIR=true)",
         ),
         (RaftError("the log ends too early"), "the log ends too early"),
         (
@@ -146,8 +147,8 @@ def cannot_listen(text: str, code: int) -> ListenError:
             "a.wal: a wrong checksum at offset 7; run pyetcdctl doctor DATA-DIR for advice",
         ),
         (
-            PermissionError(13, "Permission denied", "/data"),
-            "cannot use /data: permission denied; check the path and its permissions",
+            NotADirectoryError(errno.ENOTDIR, "Not a directory", "/data"),
+            "cannot use /data: not a directory; check the path and its permissions",
         ),
         (
             OSError(errno.EPERM, "this sandbox has no locks (flock); use another one", "/data"),
@@ -173,6 +174,19 @@ def test_startup_error_is_one_line_with_advice(
         line,
         None,
     )
+
+
+def test_permission_error_names_both_users_and_the_remedy(tmp_path, monkeypatch, caplog):
+
+    async def start(on_end: Callable[[], None]) -> Service:
+        raise PermissionError(errno.EACCES, "Permission denied", tmp_path / "member")
+
+    owner = tmp_path.stat().st_uid
+    monkeypatch.setattr("os.geteuid", lambda: owner + 1)
+    assert asyncio.run(run(start)) == 1
+    assert f"runs as UID {owner + 1}, but {tmp_path} belongs to UID {owner};" in caplog.text
+    assert f"chown -R {owner + 1}" in caplog.text
+    assert f'user: "{owner}"' in caplog.text
 
 
 def test_bug_during_startup_has_a_traceback():

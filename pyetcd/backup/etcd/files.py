@@ -18,6 +18,7 @@ except ImportError:
 from crc32c import crc32c
 
 from pyetcd.backup.errors import BackupError
+from pyetcd.backup.etcd.alarms import Alarms
 from pyetcd.backup.etcd.log import read_entries
 from pyetcd.backup.etcd.v2 import V2Replay
 from pyetcd.base.bbolt import Database, is_database
@@ -63,6 +64,8 @@ _NORMAL: Final = 0
 
 # The last applied entry, and the v2 and v3 states. Expirations are relative to the entry's time.
 Data: TypeAlias = tuple[SnapshotMeta, V2State, V3State]
+# Hashes a password that etcd 3.4 has logged as plain text.
+Hasher: TypeAlias = Callable[[bytes], str]
 
 
 def ignore(size: int) -> None:
@@ -136,18 +139,39 @@ def read_data_dir(
         raise ValueError(
             f"it has no directory {log}; if etcd uses --wal-dir, run ln -s WAL-DIR {log}"
         )
-    _check_stopped(log)
+    return read_etcd_member(snapshots, log, progress, keeps_history=keeps_history)[0]
+
+
+def read_etcd_member(
+    snapshots: Path,
+    log: Path,
+    progress: Callable[[int], None] = ignore,
+    *,
+    keeps_history: bool = True,
+    hasher: Hasher | None = None,
+) -> tuple[Data, set[int]]:
+    """Return a stopped member's data, and its cluster's member IDs. Raises ValueError or OSError.
+
+    Pass `hasher` only for a single member, because salted hashes would differ between members.
+    """
+    check_stopped(log)
     snapshot = _find_snapshot(snapshots)
     path = snapshots / "db"
     if not path.exists():  # etcd 2
-        return _replay(log, snapshot, None, keeps_history=keeps_history)
+        return _replay(log, snapshot, None, hasher, keeps_history=keeps_history)
     with path.open("rb", _READ_BYTES) as file:
-        return _replay(log, snapshot, _open_database(file, progress), keeps_history=keeps_history)
+        database = _open_database(file, progress)
+        return _replay(log, snapshot, database, hasher, keeps_history=keeps_history)
 
 
 def _replay(
-    log: Path, snapshot: Snapshot, database: Database | None, *, keeps_history: bool
-) -> Data:
+    log: Path,
+    snapshot: Snapshot,
+    database: Database | None,
+    hasher: Hasher | None,
+    *,
+    keeps_history: bool,
+) -> tuple[Data, set[int]]:
     """Replay the log over the saved state. Raises ValueError or OSError if either is unreadable.
 
     The saved state is the v2 snapshot and the database. Both can lag behind a killed member's log.
@@ -157,6 +181,7 @@ def _replay(
     entries = read_entries(log, min(saved.index, applied) if database is not None else saved.index)
     v2_replay = V2Replay(snapshot.data, saved.index)
     changes: list[tuple[RequestHeader | None, Message, Command]] = []
+    alarms = Alarms(database)
     for entry in entries:
         if entry.type != _NORMAL:
             v2_replay.change_members(MemberChange.decode(entry.data), entry.index)
@@ -168,7 +193,11 @@ def _replay(
             data = request.v2 if request.v2.startswith(b"\x08") else entry.data
             v2_replay.apply(V2Request.decode(data), entry.index)
         elif entry.index > applied:
-            changes += [(request.header, *change) for change in _changes(request)]
+            if request.alarm is not None:
+                alarms.apply(request.alarm)
+            for message, command in _changes(request, hasher):
+                if not alarms.rejects(message):
+                    changes.append((request.header, message, command))
     if changes and database is None:
         raise ValueError("it has requests of etcd 3, but no database member/snap/db")
     v2 = v2_replay.finish()
@@ -188,7 +217,7 @@ def _replay(
         if _is_permitted(sender, message, v3):
             v3.execute(command, time)
     last = entries[-1] if entries else saved
-    return _meta(last.index, last.term, time), v2, v3
+    return (_meta(last.index, last.term, time), v2, v3), v2_replay.member_ids
 
 
 def _read_state(database: Database, extra: Extra, *, keeps_history: bool) -> V3State:
@@ -223,7 +252,7 @@ def _is_permitted(sender: RequestHeader | None, message: Message, state: V3State
     return True
 
 
-def _changes(request: LoggedRequest) -> Iterator[tuple[Message, Command]]:
+def _changes(request: LoggedRequest, hasher: Hasher | None) -> Iterator[tuple[Message, Command]]:
     """Yield the message and command for a write request. Raises ValueError if it is invalid."""
     if request.put:
         put = PutRequest.decode(request.put)
@@ -242,18 +271,21 @@ def _changes(request: LoggedRequest) -> Iterator[tuple[Message, Command]]:
         yield revoked, RevokeLease(revoked.ID, "")
     if (added := request.auth_user_add) is not None:
         has_password = added.options is None or not added.options.no_password
-        yield added, AddUser(added.name, _password_hash(added) if has_password else None)
+        yield added, AddUser(added.name, _password_hash(added, hasher) if has_password else None)
     if (changed := request.auth_user_change_password) is not None:
-        yield changed, ChangePassword(changed.name, _password_hash(changed))
+        yield changed, ChangePassword(changed.name, _password_hash(changed, hasher))
     for field in request.fields():
         change = getattr(request, field)
         if type(change) in COMMANDS:
             yield change, COMMANDS[type(change)](change)
 
 
-def _password_hash(request: AuthUserAddRequest | AuthUserChangePasswordRequest) -> str:
+def _password_hash(
+    request: AuthUserAddRequest | AuthUserChangePasswordRequest, hasher: Hasher | None
+) -> str:
     if request.password and not request.hashedPassword:
-        # Hashes are salted, so hashing the password here would give each member different data.
+        if hasher is not None:
+            return hasher(request.password.encode(errors="surrogateescape"))
         raise ValueError(
             "its log has a new password that etcd 3.4 has not saved yet: start and stop etcd, and"
             " try again"
@@ -283,7 +315,7 @@ def _open_database(file: BinaryIO, progress: Callable[[int], None] = ignore) -> 
     return Database(read, os.stat(file.fileno()).st_size)
 
 
-def _check_stopped(log: Path) -> None:
+def check_stopped(log: Path) -> None:
     """Raise ValueError if a member has locked its log."""
     if sys.platform == "win32":
         return  # On Windows, reading a locked file fails anyway.

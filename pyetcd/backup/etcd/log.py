@@ -13,16 +13,36 @@ from typing import Final
 from crc32c import crc32c
 
 from pyetcd.protocol.messages import DecodeError
-from pyetcd.protocol.messages.storage import LogEntry, LogRecord
+from pyetcd.protocol.messages.storage import LogEntry, LogMetadata, LogRecord
 
 # Record types
+_METADATA: Final = 1
 _ENTRY: Final = 2
 _CHECKSUM: Final = 4
 
+# The length and type of the short checksum record with which each file begins
+_FIRST_RECORD: Final = re.compile(rb".\0{6}.\x08\x04", re.DOTALL)
 _HEAD_BYTES: Final = 8
 _SECTOR_BYTES: Final = 512
 # A log file's name holds its sequence number and the index of its first entry.
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
+
+
+def has_log(directory: Path) -> bool:
+    """Return whether a directory has log files of etcd, which are named like ours."""
+    for path in directory.glob("*.wal"):
+        with path.open("rb") as file:
+            if _FIRST_RECORD.match(file.read(_SECTOR_BYTES)):
+                return True
+    return False
+
+
+def read_member_id(directory: Path) -> int:
+    """Return the ID of the member that wrote a log. Raises ValueError or OSError if unreadable."""
+    for record in _read_records(_find_files(directory, 0)[-1:]):
+        if record.type == _METADATA:
+            return LogMetadata.decode(record.data).nodeID
+    raise ValueError(f"{directory} has no member ID")
 
 
 def read_entries(directory: Path, index: int) -> list[LogEntry]:
@@ -37,7 +57,9 @@ def read_entries(directory: Path, index: int) -> list[LogEntry]:
             entry = LogEntry.decode(record.data)
             position = entry.index - entries[0].index if entries else 0
             if not 0 <= position <= len(entries):
-                raise ValueError(f"{directory} has no entry {entries[-1].index + 1}")
+                if entry.index > index + 1:
+                    raise ValueError(f"{directory} has no entry {entries[-1].index + 1}")
+                position = 0  # A follower skips the entries that it receives as a snapshot.
             # An index repeats if a new leader overwrote uncommitted entries, so drop the old ones.
             entries[position:] = [entry]
     if entries and entries[0].index > index + 1:

@@ -19,8 +19,9 @@ from pyetcd.v2.store.history import CAPACITY
 from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.users import V2Auth
 
-# The `MemberChange` type that removes a member
+# The `MemberChange` types that do not add a member
 _REMOVE: Final = 1
+_UPDATE: Final = 2
 # The expiration time that etcd records for nodes without a TTL
 _PERMANENT: Final = "0001-01-01T00:00:00Z"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -42,6 +43,9 @@ class V2Replay:
                     self._others = _create_store(index, {"Children": others})
                 case _:
                     raise ValueError("the snapshot has no v2 store")
+        paths = (node.path.rpartition("/") for node in self._others.nodes())
+        # The voters and learners, which etcd 3 also lists in this store
+        self.member_ids = {int(name, 16) for parent, _, name in paths if parent == "/0/members"}
 
     def apply(self, request: V2Request, raft_index: int) -> None:
         """Apply a request. Requests that etcd rejected change nothing."""
@@ -60,8 +64,12 @@ class V2Replay:
             pass
 
     def change_members(self, change: MemberChange, raft_index: int) -> None:
-        """Advance the index for the hidden keys that etcd writes on a membership change."""
+        """Record a membership change, and advance the index for the keys that etcd writes."""
         if raft_index >= self._first_index:
+            if change.type == _REMOVE:
+                self.member_ids.discard(change.nodeID)
+            elif change.type != _UPDATE:
+                self.member_ids.add(change.nodeID)
             for _ in range(2 if change.type == _REMOVE else 1):
                 self._keys.advance_index()
 

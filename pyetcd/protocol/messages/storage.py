@@ -17,6 +17,7 @@ from pyetcd.protocol.messages.auth_service import (
     AuthUserRevokeRoleRequest,
 )
 from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.maintenance import AlarmRequest
 from pyetcd.protocol.messages.message import INT64, UINT32, UINT64
 from pyetcd.protocol.messages.rare import RareMessage, field
 from pyetcd.protocol.messages.rpc import CompactionRequest
@@ -31,6 +32,10 @@ class LogRecord(RareMessage):
     type: int = field(1, INT64)
     crc: int = field(2, UINT32)  # cumulative CRC-32C of `data` in all records so far
     data: bytes = field(3, bytes)
+
+
+class LogMetadata(RareMessage):
+    nodeID: int = field(1, UINT64)
 
 
 class LogEntry(RareMessage):
@@ -76,6 +81,7 @@ class LoggedRequest(RareMessage):
     auth_role_revoke_permission: AuthRoleRevokePermissionRequest | None = field(
         1204, AuthRoleRevokePermissionRequest
     )
+    alarm: AlarmRequest | None = field(10, AlarmRequest)
 
 
 class V2Request(RareMessage):

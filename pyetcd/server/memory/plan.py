@@ -42,6 +42,14 @@ class Plan(NamedTuple):
         largest = self.machine - MIN_SYSTEM_BYTES // 2 - PROCESS_BYTES
         return min(initial_size + 2 * self.margin, largest)
 
+    def initial_quota(self, config: Config, size: int, overcounted: int) -> int:
+        """Return the quota of a member that starts with `size` bytes; see `MemoryGuard`."""
+        configured = config.quota_bytes if config.quota_bytes >= 0 else UNLIMITED
+        if self.machine and config.is_quota_given:
+            return configured
+        least = self.quota_for(size - overcounted) if self.machine else 0
+        return min(configured, max(self.capacity, least) + overcounted)
+
     def describe(self) -> str:
         if self.machine:
             system = (self.machine >> 20) - (self.limit >> 20)

@@ -19,7 +19,7 @@ from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.store import Store
 
-ENTRY, CHECKSUM = 2, 4
+METADATA, ENTRY, CHECKSUM = 1, 2, 4
 PERMANENT = "0001-01-01T00:00:00Z"
 
 
@@ -62,6 +62,12 @@ def write_database(data_dir: Path, store: Store, raft_index: int) -> None:
     path = data_dir / "member" / "snap" / "db"
     path.parent.mkdir(parents=True)
     path.write_bytes(b"".join(file.chunks()))
+
+
+def digests(directory: Path) -> dict[str, int]:
+    """Return the checksum of each file below a directory, by relative path."""
+    files = filter(Path.is_file, directory.rglob("*"))
+    return {str(path.relative_to(directory)): crc32c(path.read_bytes()) for path in files}
 
 
 def node(value: str | None = None, index: int = 1, expires: str = PERMANENT, **children) -> dict:

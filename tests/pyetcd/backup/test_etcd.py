@@ -18,6 +18,7 @@ from pyetcd.protocol.messages.auth_service import (
     AuthUserGrantRoleRequest,
 )
 from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
 from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -232,6 +233,33 @@ def test_overwritten_entries_are_ignored(tmp_path: Path) -> None:
     old = entries(put("/1/a", "1"), put("/1/b", "1"), put("/1/c", "1"))
     write_log(tmp_path, old + entries(put("/1/d", "1"), first=2))
     assert values(read_data_dir(tmp_path)[1]).keys() == {"/", "/a", "/d"}
+
+
+def test_gap_that_a_snapshot_covers_is_accepted(tmp_path: Path) -> None:
+    write_v2_snapshot(tmp_path, 8, 10, _1=node(a=node("1")))
+    write_log(tmp_path, entries(b"") + entries(put("/1/b", "1"), first=9))
+    assert values(read_data_dir(tmp_path)[1]).keys() == {"/", "/a", "/b"}
+
+
+def test_write_is_skipped_only_while_an_alarm_is_active(tmp_path: Path) -> None:
+    def alarm(action: AlarmAction) -> LoggedRequest:
+        return LoggedRequest(alarm=AlarmRequest(action, 7, AlarmType.NOSPACE))
+
+    def txn(**operation) -> LoggedRequest:
+        return LoggedRequest(txn=TxnRequest(success=[RequestOp(**operation)]).encode())
+
+    requests = [
+        txn(request_put=PutRequest(b"deleted")),
+        alarm(AlarmAction.ACTIVATE),
+        txn(request_put=PutRequest(b"rejected")),
+        txn(request_delete_range=DeleteRangeRequest(b"deleted")),
+        alarm(AlarmAction.DEACTIVATE),
+        txn(request_put=PutRequest(b"kept")),
+    ]
+    write_database(tmp_path, Store(), raft_index=0)
+    write_log(tmp_path, entries(*requests))
+    found = read_data_dir(tmp_path)[2].store.range(RangeRequest(b"\0", b"\0")).kvs
+    assert [(kv.key, kv.mod_revision) for kv in found] == [(b"kept", 4)]
 
 
 def test_multi_file_log_is_read_from_the_first_needed_file(tmp_path: Path) -> None:

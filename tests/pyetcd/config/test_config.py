@@ -135,7 +135,7 @@ def test_each_flag_sets_its_field() -> None:
         " -advertise-client-urls http://a:4 -initial-cluster a=http://a:3,b=http://b:3"
         " -initial-cluster-state existing -initial-cluster-token t -strict-reconfig-check=false"
         " -max-learners 2 --leader-priority 3"
-        " -force-new-cluster-bump-revision clock"
+        " -force-new-cluster-bump-revision clock -take-over-data-dir"
         " -force-new-cluster -enable-v2=false -ui off -max-request-bytes 8 -max-txn-ops 9"
         " --quota-connection-bytes 70000000"
         " -quota-backend-bytes 10 -auto-compaction-retention 0 -watch-progress-notify-interval 3s"
@@ -150,7 +150,7 @@ def test_each_flag_sets_its_field() -> None:
     assert [note.text.partition(" on ")[0] for note in given.pop("notes")] == [
         "--auth-token-ttl has no effect"
     ]
-    assert len(explicit) == 48
+    assert len(explicit) == 49
     assert given == {
         "name": "a",
         "data_dir": Path("/d"),
@@ -184,6 +184,7 @@ def test_each_flag_sets_its_field() -> None:
         "falls_back_to_proxy": True,
         "proxy": NO_PROXY,
         "force_new_cluster": True,
+        "takes_over_data_dir": True,
         "force_bump": (0, True),
         "enable_v2": False,
         "ui": "off",

@@ -6,6 +6,7 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.member.bootstrap import BootstrapError, Use, used_as
+from pyetcd.server.startup import data_dir
 from pyetcd.server.startup.data_dir import UNFINISHED, find_other_log
 from raft import DiskStorage, StorageConfig
 
@@ -49,6 +50,22 @@ def test_member_in_a_subdirectory_is_reported(tmp_path: Path) -> None:
     config = parse(["-data-dir", str(tmp_path)], {})
     with pytest.raises(BootstrapError, match=r"set --data-dir .*default.etcd"):
         find_other_log(config)
+
+
+def test_image_never_starts_empty_beside_bitnami_data(tmp_path: Path, monkeypatch) -> None:
+    image = (Path(__file__).parents[4] / "Containerfile").read_text()
+    assert f"ETCD_DATA_DIR={data_dir.IMAGE_DATA_DIR} " in image
+    default, bitnami = tmp_path / "default", tmp_path / "bitnami" / "data"
+    monkeypatch.setattr(data_dir, "IMAGE_DATA_DIR", default)
+    monkeypatch.setattr(data_dir, "BITNAMI_DATA_DIR", bitnami)
+    config = parse([f"--data-dir={default}"], {})
+    assert find_other_log(config) == ""
+    bitnami.mkdir(parents=True)
+    assert f"set ETCD_DATA_DIR={bitnami}" in find_other_log(config)
+    (bitnami / "member").mkdir()
+    with pytest.raises(BootstrapError, match=f"set ETCD_DATA_DIR={bitnami}"):
+        find_other_log(config)
+    assert find_other_log(parse([f"--data-dir={tmp_path}/chosen"], {})) == ""
 
 
 def test_interrupted_automatic_restore_starts_over(tmp_path: Path) -> None:

@@ -22,6 +22,7 @@ from pyetcd.base.system import real_time as time
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import ClientError
 from pyetcd.client.forks import Origin
+from pyetcd.protocol.renewals import MAX_DELAY_SECONDS
 from pyetcd.protocol.v2_errors import EtcdError
 
 # Sends one renewal to an endpoint, with a timeout in seconds. Returns the new TTL in seconds, or 0
@@ -42,6 +43,8 @@ _MIN_INTERVAL_SECONDS: Final = 0.2
 ELECTION_SECONDS: Final = 2.5
 # Over HTTP/1.1, each attempt takes a connection, so only this many renewals are sent at once.
 _MAX_MAIN_ATTEMPTS: Final = 100
+# With more renewals in flight, none may be delayed, because others would soon queue behind them.
+_MAX_DELAYED: Final = 50
 
 
 class Renewal:
@@ -87,8 +90,13 @@ class Renewal:
                 asked_at, ttl_seconds, _ = race.winner.result()
                 self.start(asked_at, ttl_seconds)
 
-    async def run(self, renewals: "Renewals", renew: Renew) -> None:
-        """Renew periodically, and return once the TTL has expired here or on the server."""
+    async def run(
+        self, renewals: "Renewals", renew: Renew, renew_lazily: Renew | None = None
+    ) -> None:
+        """Renew periodically, and return once the TTL has expired here or on the server.
+
+        `renew_lazily` sends a renewal that the member may delay, and is used if there is time.
+        """
         while self.seconds_left:
             interval = self._interval()
             await asyncio.sleep(self._renewed_at + interval - time.monotonic())
@@ -97,7 +105,7 @@ class Renewal:
             is_routine = interval == self._ttl_seconds / RENEWALS_PER_TTL
             spare_seconds = self.seconds_left - max(self._ttl_seconds / 2, ELECTION_SECONDS)
             grace_seconds = min(spare_seconds, ELECTION_SECONDS) if is_routine else 0
-            with renewals.race(renew, grace_seconds) as race:
+            with renewals.race(renew, grace_seconds, renew_lazily) as race:
                 await asyncio.wait([race.winner], timeout=self.seconds_left)
             # Ignore a response that is too late, because the program may have seen the expiry.
             if not race.winner.done() or not self.seconds_left:
@@ -123,7 +131,7 @@ class _Race:
     """One renewal: its main attempt, and any retries beside it. The first response wins."""
 
     def __init__(self, renew: Renew, grace_seconds: float) -> None:
-        self._renew = renew
+        self.renew = renew
         # When the winning attempt was sent, its TTL, and whether it was a retry
         self.winner: asyncio.Future[tuple[float, float, bool]]
         self.winner = asyncio.get_running_loop().create_future()
@@ -140,11 +148,11 @@ class _Race:
             self.main is not None and self.main.done()
         )
 
-    async def attempt(self, url: str, *, is_retry: bool) -> bool:
+    async def attempt(self, renew: Renew, url: str, *, is_retry: bool) -> bool:
         """Send the renewal to an endpoint, and return whether this attempt has won."""
         asked_at = time.monotonic()
         try:
-            ttl_seconds = await self._renew(url, _ATTEMPT_SECONDS)
+            ttl_seconds = await renew(url, _ATTEMPT_SECONDS)
         except (ClientError, EtcdError):
             return False
         except Exception as error:
@@ -172,13 +180,17 @@ class Renewals:
         self._timer: asyncio.TimerHandle | None = None
 
     @contextmanager
-    def race(self, renew: Renew, grace_seconds: float = 0) -> Iterator[_Race]:
+    def race(
+        self, renew: Renew, grace_seconds: float = 0, renew_lazily: Renew | None = None
+    ) -> Iterator[_Race]:
         """Attempt one renewal again and again while the block runs.
 
         The retries begin once the main attempt has failed, or has taken `grace_seconds`.
         """
         race, endpoints = _Race(renew, grace_seconds), self._endpoints
-        race.main = asyncio.create_task(self._send_main(race, is_retry=False))
+        has_time = grace_seconds > MAX_DELAY_SECONDS and len(self._races) < _MAX_DELAYED
+        first = renew_lazily if renew_lazily is not None and has_time else renew
+        race.main = asyncio.create_task(self._send_main(race, first, is_retry=False))
         self._races[race] = None
         if self._timer is None:
             self._plan_retry(endpoints.urls.index(endpoints.preferred) + 1)
@@ -192,10 +204,10 @@ class Renewals:
                 self._timer.cancel()
                 self._timer = None
 
-    async def _send_main(self, race: _Race, *, is_retry: bool) -> None:
+    async def _send_main(self, race: _Race, renew: Renew, *, is_retry: bool) -> None:
         async with self._connections:
             race.main_sent_at = time.monotonic()
-            await race.attempt(self._endpoints.preferred, is_retry=is_retry)
+            await race.attempt(renew, self._endpoints.preferred, is_retry=is_retry)
 
     @property
     def _step_seconds(self) -> float:
@@ -222,7 +234,7 @@ class Renewals:
     async def _send_retry(self, race: _Race, url: str) -> None:
         """Send a retry. If it wins, repeat the main attempts that failed or lag at `url`."""
         sent_at = time.monotonic()
-        if not await race.attempt(url, is_retry=True):
+        if not await race.attempt(race.renew, url, is_retry=True):
             return
         for other in [*self._races]:
             if other.main is not None and (other.main.done() or other.main_sent_at < sent_at):
@@ -230,4 +242,6 @@ class Renewals:
                 if not other.winner.done():
                     other.main.cancel()
                     other.main_sent_at = math.inf
-                    other.main = asyncio.create_task(self._send_main(other, is_retry=True))
+                    other.main = asyncio.create_task(
+                        self._send_main(other, other.renew, is_retry=True)
+                    )

@@ -48,6 +48,8 @@ class EndpointRequest(NamedTuple):
     has_alternatives: bool = False
     # The content of a v3 request, instead of `body`. It is encoded as protobuf or as JSON.
     message: "Message | None" = None
+    # Whether this is a renewal that the member may delay; see `protocol/renewals.py`
+    is_background: bool = False
 
     def as_json(self) -> "EndpointRequest":
         """Return the request as HTTP/1.1 sends it, with any `message` in the body."""

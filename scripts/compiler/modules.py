@@ -117,6 +117,7 @@ COMPILED = {
         "pyetcd/v3/services/watch_delivery.py",
         "pyetcd/v3/services/watch.py",
         "pyetcd/v3/services/keep_alive.py",
+        "pyetcd/v3/services/renewal_delay.py",
         "pyetcd/http/body.py",
         "pyetcd/http/budget.py",
         "pyetcd/http/outbox.py",

@@ -17,6 +17,7 @@ from pyetcd.client.pool import Pool
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import FRESH_SECONDS, Address, NoAnswer
 from pyetcd.protocol.messages import Message
+from pyetcd.protocol.renewals import BACKGROUND_METADATA, MAX_DELAY_SECONDS
 
 # Replaces FRESH_SECONDS if there is no other endpoint, so that a probe only helps behind a balancer
 _LAST_FRESH_SECONDS: Final = 1.0
@@ -51,6 +52,9 @@ class LoopGrpc(GrpcTransport[AsyncStream]):
             link = self._links[endpoint] = Link(self, endpoint, address)
         link.has_alternatives = request.has_alternatives
         fields = headers_of(method.path, link.headers, headers)
+        delay = 0.0
+        if request.is_background:
+            fields, delay = (*fields, (BACKGROUND_METADATA.encode(), b"true")), MAX_DELAY_SECONDS
         limit, max_wait = self.pool.limits(request, headers)
         is_careful, is_write = "Expect" in headers, not request.idempotent
         max_silence = _LAST_FRESH_SECONDS if is_write else MAX_IDLE_SECONDS
@@ -68,7 +72,7 @@ class LoopGrpc(GrpcTransport[AsyncStream]):
             # A renewal cannot wait until a member without a quorum reports a timeout.
             stall = None
             if request.is_urgent:
-                stall = link.loop.call_later(link.check_seconds, link.check, call, headers)
+                stall = link.loop.call_later(delay + link.check_seconds, link.check, call, headers)
             try:
                 await waiter
             except BaseException:

@@ -67,6 +67,7 @@ class GatewayClient:
         timeout_seconds: float = 0,
         endpoint: str = "",
         target: str = "",
+        is_background: bool = False,
     ) -> M:
         """Send a request to `endpoint`, or else to any, and return a response of the class `kind`.
 
@@ -75,6 +76,8 @@ class GatewayClient:
         if no member responds, and NotEtcd for an unrecognized response.
         """
         request = _request(message, idempotent, timeout_seconds, target, prefers_leader=True)
+        if is_background:
+            request = request._replace(is_background=True)
         # With TLS, log in first; otherwise the request could run as the client certificate's user.
         # Status requests are exempt, so that they work without the quorum that a login requires.
         if (

@@ -86,8 +86,9 @@ class Lease:
     async def renew(self) -> None:
         """Keep the lease alive, and return once it is lost."""
         renewals = self._gateway.background.renewals
+        renew = partial(keep_alive, self._gateway, self.id)
         try:
-            await self._renewal.run(renewals, partial(keep_alive, self._gateway, self.id))
+            await self._renewal.run(renewals, renew, partial(renew, is_background=True))
         except Exception:
             self._end()
             raise
@@ -154,7 +155,12 @@ class Lease:
 
 
 async def keep_alive(
-    gateway: GatewayClient, lease_id: int, endpoint: str = "", timeout_seconds: float = 0
+    gateway: GatewayClient,
+    lease_id: int,
+    endpoint: str = "",
+    timeout_seconds: float = 0,
+    *,
+    is_background: bool = False,
 ) -> int:
     """Renew a lease once. Return its TTL in seconds, or 0 if the lease no longer exists."""
     response = await gateway.call(
@@ -163,6 +169,7 @@ async def keep_alive(
         idempotent=True,
         endpoint=endpoint,
         timeout_seconds=timeout_seconds,
+        is_background=is_background,
     )
     return response.TTL
 

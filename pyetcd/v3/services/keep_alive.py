@@ -5,6 +5,7 @@ lease that is in no danger, since cluster time stands still too. A renewal that 
 gets an early response, with the time that the lease has left even if the renewal never commits.
 """
 
+import math
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -16,6 +17,7 @@ from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.server.requests.waiters import PermissionsChanged, Result
 from pyetcd.v3.machine.commands import RenewLeases
+from pyetcd.v3.services.renewal_delay import delay_seconds, is_background
 from pyetcd.v3.services.service import Context, Service
 from pyetcd.v3.store.leases import NANOSECONDS
 from pyetcd.v3.transport.call import Call, charge
@@ -42,15 +44,16 @@ class _Batch:
 
 
 class KeepAliveService(Service):
-    """Batches the renewals of all streams into one command per event-loop iteration."""
+    """Batches the renewals of all streams into one command, which leaves when the first is due."""
 
     def __init__(self, context: Context) -> None:
         super().__init__(context)
         # For each lease, the user and `host:port` of the last client that granted or renewed it
         # through this member, and the resulting expiration time
         self.holders: dict[int, tuple[str, str, int]] = {}
-        # The renewals that have not been proposed yet
+        # The renewals that have not been proposed yet, and when they will be
         self._renewals: list[Renewal] = []
+        self._due_at = math.inf
         # The batches that are waiting for their results, as an ordered set
         self._batches: dict[_Batch, None] = {}
         self._is_timer_set = False
@@ -67,18 +70,36 @@ class KeepAliveService(Service):
         if len(self.holders) > 2 * len(leases) + 1000:
             self.holders = {id: holder for id, holder in self.holders.items() if leases.get(id)}
 
-    def renew(self, renewal: "Renewal", call: Call) -> None:
+    def renew(self, renewal: "Renewal", call: Call, *, may_wait: bool) -> None:
         if call.is_patient:
             # A shared command would be rejected early for the sake of the other clients.
             self._propose([renewal], call)
             return
-        if not self._renewals:
-            self.server.call_later(0, self._propose_renewals)
         self._renewals.append(renewal)
+        lease = self.store.leases.get(renewal[1].ID) if may_wait else None
+        if lease is None:
+            self.propose_within(0.0)
+        else:
+            seconds_left = (lease.expiration - self.server.cluster_time()) / NANOSECONDS
+            self.propose_within(delay_seconds(lease.ttl, seconds_left))
 
-    def _propose_renewals(self) -> None:
-        renewals, self._renewals = self._renewals, []
-        self._propose(renewals, None)
+    def propose_within(self, seconds: float) -> None:
+        """Make sure that the collected renewals wait no longer than this."""
+        due_at = self.server.loop_time() + seconds if seconds else -math.inf
+        if self._renewals and due_at < self._due_at:
+            self._due_at = due_at
+            self.server.call_later(seconds, partial(self._propose_collected, due_at))
+
+    def _propose_collected(self, due_at: float) -> None:
+        if due_at != self._due_at:
+            return  # An earlier timer has replaced this one.
+        renewals, self._renewals, self._due_at = self._renewals, [], math.inf
+        if self.guard.auth.enabled:
+            renewals = [
+                (stream, request) for stream, request in renewals if stream.readmit(request)
+            ]
+        if renewals:
+            self._propose(renewals, None)
 
     def _propose(self, renewals: "list[Renewal]", call: Call | None) -> None:
         command = RenewLeases(tuple([request.ID for _, request in renewals]))
@@ -158,6 +179,9 @@ class KeepAlive:
         # Whether the client has sent all its requests
         self._is_ended = False
         self._is_open = True
+        # Whether nobody waits for the next renewal, and for those after the first response
+        self._is_background = is_background(call, is_first=True)
+        self._becomes_background = is_background(call, is_first=False)
         service.leader_check.add(call, self.fail, self._is_waiting)
 
     def _is_waiting(self) -> bool:
@@ -177,8 +201,16 @@ class KeepAlive:
     def may_renew(self, request: LeaseKeepAliveRequest) -> bool:
         return self._service.guard.permits(request, self._call)
 
+    def readmit(self, request: LeaseKeepAliveRequest) -> bool:
+        """Return whether a renewal is still permitted after its delay. If not, reject it."""
+        if not self._is_background or self.may_renew(request):
+            return True
+        if self._is_open:
+            self.try_renewal(request)
+        return False
+
     def _renew(self, request: LeaseKeepAliveRequest, call: Call) -> None:
-        self._service.renew((self, request), call)
+        self._service.renew((self, request), call, may_wait=self._is_background)
 
     def on_end(self) -> None:
         self._is_ended = True
@@ -187,9 +219,13 @@ class KeepAlive:
     def on_cancel(self) -> None:
         self._is_open = False
         self._service.leader_check.remove(self._call)
+        if self._waiting:
+            # A delay would now only prolong the lease of a client that may have crashed.
+            self._service.propose_within(0.0)
 
     def answer(self, response: LeaseKeepAliveResponse) -> None:
         self._waiting -= 1
+        self._is_background = self._becomes_background
         self._service.note_holder(response.ID, self._user, self._address)
         if self._is_open:
             self._call.send(response)

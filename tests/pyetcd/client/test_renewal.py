@@ -125,6 +125,27 @@ async def test_election_causes_no_retry_unless_the_lease_is_short_or_was_just_in
     assert await count_retries(2) > 0
 
 
+@pytest.mark.parametrize(("leases", "ttl", "expected"), [(1, TTL, 1), (1, 3, 0), (300, TTL, 50)])
+@virtual
+async def test_only_first_attempts_with_time_to_spare_may_be_delayed(
+    monkeypatch, leases, ttl, expected
+):
+    members, delayed = Members(monkeypatch, 3), []
+
+    async def fail_lazily(url, timeout_seconds):
+        delayed.append(url)
+        raise Unavailable(())
+
+    renewals = [Renewal() for _ in range(leases)]
+    for renewal in renewals:
+        renewal.start(members.now(), ttl)
+        running = renewal.run(members.renewals, members.renew, fail_lazily)
+        members.tasks.append(asyncio.create_task(running))
+    await asyncio.sleep(ttl / 4 + 2)
+    assert len(delayed) == expected
+    assert all(renewal.seconds_left > TTL - 3 for renewal in renewals)
+
+
 @virtual
 async def test_overlapping_renewals_of_healthy_leases_are_not_retried(monkeypatch):
     members = Members(monkeypatch, 3)

@@ -11,7 +11,8 @@ from pyetcd.client.endpoints import Ranked
 from pyetcd.client.grpc.protocol import UNAVAILABLE
 from pyetcd.client.grpc.transport import GATEWAY_SECONDS
 from pyetcd.client.transport import FRESH_SECONDS, STALL_SECONDS
-from pyetcd.client.v3.lease import keep_alive
+from pyetcd.client.v3.lease import Lease, keep_alive
+from pyetcd.protocol.renewals import MAX_DELAY_SECONDS
 from tests.pyetcd.client.grpc.channels import channels_of
 from tests.pyetcd.client.grpc.virtual_server import GRPC, OTHER_URL, URL, Peer, Server, now
 from tests.support.polling import until
@@ -320,3 +321,20 @@ async def test_balancer_without_members_does_not_cause_a_fallback(server: Server
         server.handle_probe = close
         await client.put("k", "v")
         assert (client._gateway.is_multiplexed, server.calls) == (True, ["Put"])
+
+
+@virtual
+async def test_only_background_renewals_may_be_delayed_and_that_causes_no_check(server) -> None:
+    def delay(peer: Peer, stream: int) -> None:
+        asyncio.get_running_loop().call_later(MAX_DELAY_SECONDS, peer.respond, stream)
+
+    async with AsyncClient(Ranked([URL, OTHER_URL])) as client:
+        await keep_alive(client._gateway, 1)
+        lease = Lease(client._gateway, 10)
+        await lease.grant()
+        server.handle = delay
+        await lease.renew()
+    assert server.calls == ["LeaseKeepAlive", "LeaseGrant", "LeaseKeepAlive"]
+    (peer,) = server.peers
+    marks = [headers.get(b"pyetcd-background") for headers in peer.headers.values()]
+    assert marks == [None, None, b"true"]

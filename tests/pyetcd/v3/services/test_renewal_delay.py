@@ -1,0 +1,120 @@
+"""Background renewals share a log entry, and no caller that waits is slowed."""
+
+import pytest
+
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, PutRequest
+from pyetcd.protocol.v3_errors import PERMISSION_REFUSED
+from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.secured import REVOCATION, secured
+
+OURS = {"pyetcd-background": "true"}
+GO = {"user-agent": "grpc-go/1.79.3", "hasleader": "true"}
+
+
+@pytest.fixture
+def client():
+    cluster = SimulatedCluster(1, mixed_versions=False)
+    return Client(cluster, cluster.leader)
+
+
+class Holder:
+    """A lease with a stream of its own."""
+
+    def __init__(self, client, metadata, ttl=10):
+        self.id = client.ask("Lease.LeaseGrant", LeaseGrantRequest(ttl), **metadata).ID
+        self.call, self.requests = client.open("Lease.LeaseKeepAlive", **metadata)
+        self.cluster = client.cluster
+
+    def send(self):
+        self.requests.on_message(LeaseKeepAliveRequest(self.id))
+
+    def delay_after(self, seconds):
+        """Renew after a pause, and return the whole tenths of a second until the response."""
+        self.cluster.run(seconds)
+        self.send()
+        for tenths in range(20):
+            self.cluster.run(0.1)
+            if self.call.take():
+                return tenths
+        raise AssertionError("no response")
+
+
+@pytest.mark.parametrize(
+    ("metadata", "first", "later"),
+    [
+        (OURS, 4, 4),
+        (GO, 0, 4),
+        ({"user-agent": "grpc-java-netty/1.70.0", "hasleader": "true"}, 0, 4),
+        ({"user-agent": "grpc-node-js/1.14.0"}, 0, 4),
+        ({"user-agent": "grpc-go/1.79.3"}, 0, 0),
+        ({"user-agent": "tonic/0.12.3", "hasleader": "true"}, 0, 0),
+        ({"user-agent": "grpc-python/1.86.1"}, 0, 0),
+        ({}, 0, 0),
+    ],
+)
+def test_only_known_background_renewals_are_delayed(client, metadata, first, later):
+    holder = Holder(client, metadata)
+    assert [holder.delay_after(3) for _ in range(3)] == [first, later, later]
+
+
+@pytest.mark.parametrize(
+    ("ttl", "pause", "tenths"),
+    [(10, 1, 0), (10, 4.5, 3), (10, 5.5, 0), (5, 1.7, 1), (3, 1.1, 0), (30, 10, 4)],
+)
+def test_delay_is_a_small_part_of_a_lease_that_is_due_and_not_in_danger(client, ttl, pause, tenths):
+    assert Holder(client, OURS, ttl).delay_after(pause) == tenths
+
+
+@pytest.mark.parametrize("count", [10, 50])
+def test_number_of_entries_does_not_grow_with_the_fleet(client, count):
+    holders = [Holder(client, OURS, 20) for _ in range(count)]
+    client.cluster.run(5.5)
+    before = client.member.server.raft_index
+    for holder in holders:
+        holder.send()
+        client.cluster.run(0.7 / count)
+    client.cluster.run(0.5)
+    assert [holder.call.messages[0].TTL for holder in holders] == [20] * count
+    assert client.member.server.raft_index - before == 2
+
+
+def test_waiting_caller_takes_the_delayed_renewals_along(client):
+    background, waiting, later = Holder(client, OURS), Holder(client, {}), Holder(client, OURS)
+    client.cluster.run(3)
+    background.send()
+    assert waiting.delay_after(0.1) == 0
+    assert background.call.messages
+    assert later.delay_after(0) == 4
+
+
+def test_delay_ends_when_the_client_disconnects(client):
+    holder = Holder(client, OURS)
+    client.cluster.run(3)
+    holder.send()
+    holder.requests.on_cancel()
+    client.cluster.run(0.1)
+    assert client.store.renewed_leases == 1
+
+
+def test_permission_that_is_revoked_during_the_delay_stops_only_its_own_renewal():
+    world = secured()
+    client = world.client
+    alice, root = (Holder(client, {**OURS, "token": token}) for token in (world.alice, world.root))
+    client.ask("KV.Put", PutRequest(b"a", lease=alice.id), token=world.alice)
+    client.cluster.run(3)
+    alice.send()
+    root.send()
+    client.ask("Auth.RoleRevokePermission", REVOCATION, token=world.root)
+    client.cluster.run(1)
+    assert alice.call.ended == PERMISSION_REFUSED
+    assert (len(root.call.messages), client.store.renewed_leases) == (1, 1)
+
+
+def test_delayed_renewals_survive_a_stall(client):
+    holder = Holder(client, GO)
+    holder.delay_after(0)
+    client.cluster.run(3.8)
+    client.member.process.storage.hangs = True
+    assert max(holder.delay_after(2) for _ in range(8)) < 10

@@ -273,3 +273,13 @@ class EventIndexCleared(EtcdError):
 
 
 BY_CODE: Final = {kind.code: kind for kind in EtcdError.__subclasses__()}
+
+
+def _use_public_module(kind: type[Exception]) -> None:
+    """Make pickles name the module in which every release has these errors."""
+    kind.__module__ = "pyetcd.errors"
+    for subclass in kind.__subclasses__():
+        _use_public_module(subclass)
+
+
+_use_public_module(EtcdError)

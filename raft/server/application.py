@@ -42,6 +42,8 @@ class Context(_Place):
     servers supported when the command entered the log.
     """
 
+    __module__ = "raft.runtime.application"  # Earlier releases can unpickle this name.
+
     # `version` never decreases. It is a plain attribute, because a third tuple field would break
     # programs that unpack a context as `(index, seconds)`.
     version = 1
@@ -100,6 +102,8 @@ class Frozen:
     The server keeps applying commands while it reads the chunks, so serializing a large state does
     not delay writes.
     """
+
+    __module__ = "raft.runtime.application"  # Earlier releases can unpickle this name.
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
         """Wrap `chunks`, which may be a generator over immutable data or a copy of the state."""

@@ -64,7 +64,7 @@ def exported(name: str) -> Iterator[str]:
         # Some names are imported lazily, so only the object itself knows where it is defined.
         value = getattr(module, attribute)
         if getattr(value, "__name__", "") == attribute:
-            yield f"{value.__module__}.{attribute}"
+            yield f"{import_module(value.__module__).__name__}.{attribute}"
     yield from (f"{name}.{member}" for member in UNEXPORTED.get(name, []))
 
 

@@ -40,7 +40,7 @@ def test_compiled_exceptions_have_no_properties() -> None:
         kind
         for module in modules
         for _, kind in inspect.getmembers(module, inspect.isclass)
-        if issubclass(kind, Exception) and kind.__module__ == module.__name__
+        if issubclass(kind, Exception) and kind.__module__ in (module.__name__, "pyetcd.errors")
     }
     assert exceptions
     for kind in exceptions:

@@ -11,7 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from scripts.harness.releases import RELEASES, extract
+import raft
+from pyetcd import errors
+from scripts.harness.releases import RELEASES, extract, interpreter
 
 # The commits of the releases whose import paths are kept. The logger names are those of the last.
 COMMITS = (RELEASES["1.4.0"], RELEASES["1.5.0"])
@@ -110,6 +112,23 @@ def test_objects_of_moved_modules_can_be_unpickled() -> None:
     from pyetcd.base.certificates.files import TlsFiles
 
     assert pickle.loads(b"cpyetcd.tls\nTlsFiles\n.") is TlsFiles
+    assert pickle.loads(b"cpyetcd.protocol.v2_errors\nNotSent\n.") is errors.NotSent
+    assert pickle.loads(b"craft.server.application\nContext\n.") is raft.Context
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+def test_errors_and_values_can_be_exchanged_with_the_release_before_the_move() -> None:
+    if (sources := extract(COMMITS[-1])) is None:
+        pytest.skip("needs the history of git")
+    values = [
+        *(errors.EtcdError, errors.NotSent, *errors.BY_CODE.values()),
+        *(raft.Context, raft.Frozen, raft.PeerStatus, raft.ServerStatus, raft.SnapshotPolicy),
+        raft.TLS("a", "b", "c"),
+    ]
+    echo = "import pickle, sys; pickle.dump(pickle.load(sys.stdin.buffer), sys.stdout.buffer)"
+    command = [*interpreter(sources), "-c", echo]
+    assert pickle.loads(subprocess.check_output(command, input=pickle.dumps(values))) == values
 
 
 @pytest.mark.parametrize(

@@ -9,10 +9,9 @@ from importlib import import_module
 
 import pytest
 
-from pyetcd import client
+from pyetcd import client, errors
 from pyetcd.client.errors import Attempt
 from pyetcd.client.etcd3.exceptions import StatusCode
-from pyetcd.protocol import v2_errors as errors
 
 ATTEMPT = Attempt("http://a:1", "reason", unsent=True)
 # A value for each type of argument. None of them is a default.

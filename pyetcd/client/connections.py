@@ -186,3 +186,7 @@ class Connections:
 
     def speaks_grpc(self, endpoint: str) -> bool:
         return self._pool is None or self._pool.grpc.address_of(endpoint) is not None
+
+    @property
+    def round_trip_seconds(self) -> float:
+        return 0.0 if self._pool is None else self._pool.grpc.round_trip.seconds

@@ -12,6 +12,7 @@ from pyetcd.client.http import S
 from pyetcd.client.pool import Pool
 from pyetcd.client.reasons import is_tls_error, untrusted
 from pyetcd.client.request import JSON, Answer, EndpointRequest
+from pyetcd.client.round_trip import RoundTrip
 from pyetcd.client.transport import (
     CONTINUE_SECONDS,
     Address,
@@ -45,6 +46,7 @@ class GrpcTransport(ABC, Generic[S]):
     def __init__(self, pool: Pool[S]) -> None:
         """Create a transport that uses `pool` to open connections and to reach the gateway."""
         self.pool = pool
+        self.round_trip = RoundTrip()
         # The address of each endpoint. It is None if the endpoint has a path, which gRPC lacks.
         self._addresses: dict[str, Address | None] = {}
         self._gateway_until: dict[str, float] = {}
@@ -64,11 +66,13 @@ class GrpcTransport(ABC, Generic[S]):
         """Send a request that has a `message`, as described for `Transport.exchange`."""
         assert request.message is not None, "not a v3 request"
         method, address = rpc_of(request.message), self.address_of(endpoint)
+        started_at = time.monotonic()
         if method is not None and method.target == request.target and address is not None:
             data = request.message.encode()
             answer = await self._call(endpoint, address, method, data, request, headers)
             # The gateway knows best how to report a method that this server or proxy lacks.
             if answer is not None and answer.code != _UNIMPLEMENTED:
+                self.round_trip.note_response(started_at)
                 return answer, ""
         # If the gateway does not work either, the next request tries gRPC again.
         try:
@@ -80,6 +84,7 @@ class GrpcTransport(ABC, Generic[S]):
             raise
         if answer.status >= 400 and not answer.body.startswith(b"{"):
             self._gateway_until.pop(endpoint, None)
+        self.round_trip.note_response(started_at)
         return answer, location
 
     @abstractmethod
@@ -119,6 +124,7 @@ class GrpcTransport(ABC, Generic[S]):
     async def _greet(
         self, endpoint: str, address: Address, open_stream: Callable[[], Awaitable[S]]
     ) -> tuple[S, GrpcConnection] | None:
+        started_at = time.monotonic()
         try:
             stream = await open_stream()
         except TimeoutError:
@@ -127,12 +133,15 @@ class GrpcTransport(ABC, Generic[S]):
             if is_tls_error(error) and not untrusted(error):
                 raise _Unclear from error  # The server may have refused to negotiate HTTP/2.
             raise address.failure(endpoint, error) from error
+        self.round_trip.note_connecting(started_at)
         connection, is_grpc = GrpcConnection(), False
         try:
             probe = await send_probe(stream, connection, address)
+            self.round_trip.note_connecting(started_at)
             # Only a proxy without a member for this path responds to a probe with UNAVAILABLE.
             is_grpc = probe.code not in (NO_STATUS, UNAVAILABLE) and connection.is_accepting
         except NotHttp2:
+            self.round_trip.note_connecting(started_at)
             return None
         except TimeoutError:
             raise

@@ -2,9 +2,10 @@
 
 import asyncio
 import math
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from typing import Final
 
+from pyetcd.client.connections import Connections
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import ClientError
 from pyetcd.client.request import JSON, EndpointRequest
@@ -28,6 +29,8 @@ _QUORUM_READ: Final = _STATUS._replace(
     target="/v3/cluster/member/list", message=MemberListRequest(linearizable=True)
 )
 _RETRY_SECONDS: Final = 0.25
+# What a request takes on a new connection: TCP, TLS, the first probe and the request itself
+_ROUND_TRIPS: Final = 4
 
 
 class LeaderProbe:
@@ -48,17 +51,30 @@ class LeaderProbe:
         """Enough time for a request to time out on one member and succeed on another."""
         return 2 * max(self._endpoints.timeout_seconds, 2 * CONTINUE_SECONDS)
 
+    @property
+    def _travel_seconds(self) -> float:
+        """How much longer a request may take because of the distance to the cluster."""
+        transport = self._endpoints.transports.get()
+        if not isinstance(transport, Connections):
+            return 0.0
+        return _ROUND_TRIPS * transport.round_trip_seconds
+
     async def finds_leader(self, seconds: float) -> bool:
-        """Return whether the cluster shows within this time that it works."""
+        """Return whether the cluster shows within this time, plus network delays, that it works."""
         loop = asyncio.get_running_loop()
         asked_at = loop.time()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds), self._asking:
+
+        async def find() -> None:
+            async with self._asking:
                 if self._found_at < asked_at - _RETRY_SECONDS:
                     await self._ask_all()
                     self._found_at = loop.time()
-                return True
-        return False
+
+        with running(find()) as finding:
+            await asyncio.wait([finding], timeout=seconds)
+            # Add the delays only now, because a new client has measured them in the meantime.
+            await asyncio.wait([finding], timeout=2 * self._travel_seconds)
+            return finding.done()
 
     async def _ask_all(self) -> None:
         urls, witnesses = self._endpoints.urls, set[str]()
@@ -76,6 +92,7 @@ class LeaderProbe:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
 
     async def _is_served(self, url: str, request: EndpointRequest) -> bool:
+        request = request._replace(timeout_seconds=request.timeout_seconds + self._travel_seconds)
         try:
             return (await self._endpoints.ask(url, request)).status < 500
         except ClientError:

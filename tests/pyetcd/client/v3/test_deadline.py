@@ -77,6 +77,19 @@ def test_free_lock_is_acquired_although_the_leader_has_just_begun_to_hang(is_pre
         assert site.within(8, lambda: attempt.holds)
 
 
+@pytest.mark.parametrize("kind", [V3Program, CampaignProgram])
+@pytest.mark.parametrize("members", [1, 3])
+@pytest.mark.parametrize("is_proxied", [False, True])
+@pytest.mark.parametrize("round_trip_seconds", [0.6, 1.2])
+def test_new_client_acquires_a_free_lock_far_away(kind, members, is_proxied, round_trip_seconds):
+    with etcd_site(kind, members) as site:
+        program = site.program()
+        program.ttl_seconds, program.machine.is_proxied = 60, is_proxied
+        program.machine.delay_us = round(round_trip_seconds / 2 * SECOND)
+        attempt = program.attempt(0.1)
+        assert site.within(20, lambda: attempt.holds), attempt.error
+
+
 def test_taken_lock_is_reported_as_taken_although_the_clients_member_hangs():
     with etcd_site(V3Program, 3) as site:
         site.holder()

@@ -117,6 +117,10 @@ class Cleanups:
         self._closing = asyncio.create_task(self._close(then))
         await asyncio.shield(self._closing)
 
+    async def wait_if_closing(self) -> None:
+        while self._closing is not None and not self._closing.done():
+            await asyncio.wait([self._closing])
+
     async def _close(self, then: Callable[[], Awaitable[object]]) -> None:
         await asyncio.sleep(0)  # The blocks that closing has cancelled start their cleanups.
         while self._running:

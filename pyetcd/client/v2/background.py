@@ -40,6 +40,10 @@ class Background:
         self._closing = asyncio.create_task(self._close())
         await asyncio.shield(self._closing)
 
+    async def wait_if_closing(self) -> None:
+        while self._closing is not None and not self._closing.done():
+            await asyncio.wait([self._closing])
+
     async def _close(self) -> None:
         await cancel_all(self._tasks)
         await self.cleanups.close(self._endpoints.close)

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, Self
 from pyetcd.client.endpoints import Endpoints, Ranked, Trace
 from pyetcd.client.errors import BadSetting, NotEtcd
 from pyetcd.client.forks import PerProcess
+from pyetcd.client.open_blocks import OpenBlocks
 from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.client.transport import OnHeader, Transport
 from pyetcd.client.v2.auth import Auth
@@ -83,15 +84,20 @@ class Client:
         self.members = Members(self._endpoints)
         self.auth = Auth(self._endpoints)
         self._backgrounds = PerProcess(partial(_create_background, self._endpoints))
+        self._blocks = OpenBlocks()
 
     def __repr__(self) -> str:
         return f"<Client {', '.join(self.endpoints)}>"
 
     async def __aenter__(self) -> Self:
+        if self._backgrounds.peek() is not None:
+            await self._background.wait_if_closing()
+        self._blocks.enter()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.close()
+        if self._blocks.leave():
+            await self.close()
 
     async def close(self) -> None:
         """Close all connections.

@@ -13,6 +13,7 @@ from typing import Final, Self, TypeVar, Unpack
 from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.environment import read_arguments
 from pyetcd.client.forks import PerProcess
+from pyetcd.client.open_blocks import OpenBlocks
 from pyetcd.client.v3.admin import Admin
 from pyetcd.client.v3.admission import EXCLUSIVE, LEADERSHIP, SHARED, up_to
 from pyetcd.client.v3.block import AsyncBlock, async_block
@@ -27,7 +28,7 @@ from pyetcd.client.v3.mapping import LiveMapping, OnChange
 from pyetcd.client.v3.mirror import Mirror
 from pyetcd.client.v3.namespace import Limited, Namespace
 from pyetcd.client.v3.past import Past
-from pyetcd.client.v3.registration import stay_registered
+from pyetcd.client.v3.registration import stay_registered, warning_if_stopped
 from pyetcd.client.v3.stm import AsyncStm, run
 from pyetcd.client.v3.watch import AsyncWatch, EventStream
 from pyetcd.client.v3.wire import (
@@ -110,6 +111,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         self._tasks: PerProcess[set[asyncio.Task[None]]] = PerProcess(set)
         # If this client is a view, the client from which it was created
         self._owner: Self | None = None
+        self._blocks = OpenBlocks()
 
     @classmethod
     def from_environment(cls, *, timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS) -> Self:
@@ -130,12 +132,16 @@ class AsyncClient(LeaseCalls, Past, Admin):
         return f"<AsyncClient {', '.join(self._endpoints.urls)}>"
 
     async def __aenter__(self) -> Self:
-        if self._owner is None and self._endpoints.is_closed:  # It can be used in a second block.
-            self._endpoints.is_closed = self._gateway.background.is_closing = False
+        if self._owner is None:
+            background = self._gateway.background
+            await background.cleanups.wait_if_closing()
+            self._endpoints.is_closed = background.is_closing = False
+            self._blocks.enter()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.close()
+        if self._owner is None and self._blocks.leave():
+            await self.close()
 
     async def close(self) -> None:
         """Close all connections, watches and mappings. Closing a view has no effect.
@@ -145,11 +151,12 @@ class AsyncClient(LeaseCalls, Past, Admin):
         """
         if self._owner is not None:
             return
-        for task in self._tasks.get():
+        tasks = [*self._tasks.get()]
+        for task in tasks:
             task.cancel()
         give_up_all(self._gateway)
         await self._gateway.background.close()
-        await asyncio.gather(*self._tasks.get(), return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
 
     def namespace(self, prefix: Key) -> Self:
         """Return a view of this client in which every key is relative to `prefix`.
@@ -452,7 +459,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
         self._cancel_on_close(task)
         try:
             await registered
-            yield
+            with warning_if_stopped(task, key):
+                yield
         finally:
             task.cancel()
             await asyncio.wait([task])

@@ -16,6 +16,7 @@ from pyetcd.client.errors import Closed
 from pyetcd.client.event_loop import new_event_loop
 from pyetcd.client.exchange import complete
 from pyetcd.client.forks import Origin, PerProcess
+from pyetcd.client.open_blocks import OpenBlocks
 from pyetcd.client.v3.block import AsyncBlock, Block
 from pyetcd.client.v3.client import AsyncClient
 from pyetcd.client.v3.kv import Scan
@@ -65,13 +66,17 @@ class LoopThread:
         self._workers.get()
         # The parent client, if this is a view. The reference keeps the parent alive.
         self._owner: Self | None = None
+        self._blocks = OpenBlocks()
         self._finalizer = weakref.finalize(self, _close, self._client, self._workers)
 
     def __enter__(self) -> Self:
+        if self._owner is None:
+            self._blocks.enter()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.close()
+        if self._owner is None and self._blocks.leave():
+            self.close()
 
     def close(self) -> None:
         """Close all connections and mappings. Closing twice, or closing a view, is a no-op."""

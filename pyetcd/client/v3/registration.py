@@ -2,7 +2,8 @@
 
 import asyncio
 import logging
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from pyetcd.client.errors import ClientError, Closed
@@ -49,6 +50,20 @@ async def stay_registered(
                 return
             log.warning("%s is no longer registered; registering it again: %s", key, error)
             await asyncio.sleep(_RETRY_SECONDS)
+
+
+@contextmanager
+def warning_if_stopped(task: asyncio.Task[None], key: Key) -> Iterator[None]:
+    """Log a warning if closing the client stops the task of `stay_registered` within the block."""
+
+    def warn(_: object) -> None:
+        log.warning("%s is no longer registered, because its client was closed", key)
+
+    task.add_done_callback(warn)
+    try:
+        yield
+    finally:
+        task.remove_done_callback(warn)
 
 
 async def _wait_until_missing(gateway: GatewayClient, key: Key, interval_seconds: float) -> None:

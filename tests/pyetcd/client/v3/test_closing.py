@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from pyetcd.client import AsyncClient, Client, ClientError, Closed, LeaseLost
+from pyetcd.client import AsyncClient, Client, ClientError, Closed, LeaseLost, v2
 from pyetcd.client.v3.lease import _kept
 from pyetcd.client.v3.loop_call import Latch
 from pyetcd.testing import Server
@@ -132,7 +132,47 @@ async def test_closing_an_async_client_gives_up_its_locks_and_keys(etcd: Server,
         errors = await asyncio.gather(holder, waiter, return_exceptions=True)
         assert [*map(type, errors)] == [LeaseLost, Closed]
         registration.cancel()
+    assert caplog.messages == ["r is no longer registered, because its client was closed"]
+
+
+@pytest.mark.asyncio
+async def test_only_the_last_block_closes_an_async_client(etcd: Server, caplog) -> None:
+    async with AsyncClient(etcd.url) as client, client.register("r", "v"):
+        async with client, client.namespace("app/"):
+            pass
+        assert await client.get_value("r") == b"v"
+    with pytest.raises(Closed):
+        await client.get("r")
     assert not caplog.records
+
+
+def test_only_the_last_block_closes_a_blocking_client(etcd: Server) -> None:
+    with Client(etcd.url) as client:
+        with client, client.namespace("app/"):
+            pass
+        assert client.get("k") is None
+    with pytest.raises(Closed):
+        client.get("k")
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio
+@pytest.mark.parametrize("kind", [AsyncClient, v2.Client])
+async def test_lock_survives_the_end_of_another_block_at_any_time(etcd: Server, kind) -> None:
+    client = kind(etcd.url)
+
+    async def hold(iterations: int) -> None:
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        async with client, client.lock("l") if kind is AsyncClient else v2.Lock(client, "/l"):
+            pass
+
+    for iterations in range(10):
+        async with client:
+            await hold(0)
+            holder = asyncio.create_task(hold(iterations))
+            await asyncio.sleep(0)
+        await holder
 
 
 @pytest.mark.slow

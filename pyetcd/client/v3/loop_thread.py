@@ -10,6 +10,7 @@ from contextlib import AbstractAsyncContextManager, closing, contextmanager, sup
 from functools import partial
 from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
 
+from pyetcd.client.at_exit import after_exit_handlers
 from pyetcd.client.cleanup import cancel_all
 from pyetcd.client.connections import Connections
 from pyetcd.client.errors import Closed
@@ -34,6 +35,9 @@ U = TypeVar("U")
 _CLOSE_SECONDS: Final = 1.0
 # A sentinel that no iterator returns
 _NEVER: Final = object()
+
+# The finalizers of the open clients
+_finalizers: Final["dict[AsyncClient, weakref.finalize[Any, Any]]"] = {}
 
 
 class _Worker:
@@ -68,6 +72,8 @@ class LoopThread:
         self._owner: Self | None = None
         self._blocks = OpenBlocks()
         self._finalizer = weakref.finalize(self, _close, self._client, self._workers)
+        self._finalizer.atexit = False  # The program's exit handlers may still need the client.
+        _finalizers[client] = self._finalizer
 
     def __enter__(self) -> Self:
         if self._owner is None:
@@ -81,7 +87,7 @@ class LoopThread:
     def close(self) -> None:
         """Close all connections and mappings. Closing twice, or closing a view, is a no-op."""
         if self._owner is None:
-            self._finalizer()
+            _finalize(self._finalizer)
             if (worker := self._workers.peek()) is not None and worker.is_stopping:
                 worker.thread.join()
 
@@ -263,8 +269,21 @@ def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
         loop.run_forever()
 
 
+def _finalize(finalizer: "weakref.finalize[Any, Any]") -> None:
+    """Run a finalizer once. Calling it directly has no effect after `weakref`'s exit handler."""
+    if (detached := finalizer.detach()) is not None:
+        _, function, arguments, _ = detached
+        function(*arguments)
+
+
+def _close_all() -> None:
+    for finalizer in _finalizers.copy().values():
+        _finalize(finalizer)
+
+
 def _close(client: AsyncClient, workers: PerProcess[_Worker]) -> None:
     """Close a client in this process. This also runs on garbage collection and at exit."""
+    del _finalizers[client]
     worker = workers.peek()
     if worker is not None and worker.thread.is_alive():
         worker.is_stopping = True
@@ -281,3 +300,6 @@ async def _end(client: AsyncClient, calls: set[asyncio.Task[Any]]) -> None:
     await client.close()
     await cancel_all(asyncio.all_tasks() - {asyncio.current_task()})
     asyncio.get_running_loop().stop()
+
+
+after_exit_handlers(_close_all)

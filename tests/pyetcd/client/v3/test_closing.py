@@ -201,3 +201,23 @@ def test_closing_a_mapping_stops_the_thread_of_its_callback(etcd: Server) -> Non
         (helper,) = (new for new in {*threading.enumerate()} - before if "helper" in new.name)
     helper.join(20)
     assert not helper.is_alive()
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+def test_client_is_closed_only_after_all_exit_handlers(etcd: Server) -> None:
+    program = """
+import atexit, sys
+
+atexit.register(lambda: print(client.count_prefix(""), other.close(), client.count_prefix("")))
+from pyetcd.client import Client
+
+client, other = Client(sys.argv[1]), Client(sys.argv[1])
+blocks = client.lock("a", ttl_seconds=600), other.lock("b", ttl_seconds=600)
+for block in blocks:
+    block.__enter__()
+sys.modules["pyetcd.client.v3.loop_thread"]._CLOSE_SECONDS = 60
+"""
+    result = subprocess.run([sys.executable, "-c", program, etcd.url], capture_output=True)
+    assert (result.stdout, result.stderr) == (b"2 None 1\n", b"")
+    assert etcd.client.count_prefix("") == 0

@@ -200,6 +200,7 @@ class WatchMethods(Connection):
             (to_bytes(key), to_bytes(range_end or b"")),
             operator.index(start_revision or 0),
             with_previous=prev_kv,
+            follows_moves=True,
         )
         # A filter has the same number as the type of event that it omits.
         wanted: set[int] = {*rpc.FilterType} - {*map(rpc.FilterType, filters or ())}
@@ -217,7 +218,7 @@ class WatchMethods(Connection):
         @asynccontextmanager
         async def forwarding() -> AsyncIterator[None]:
             with closing(connection):
-                await connection.open(samples=True)
+                await connection.open()
                 with running(forward()):
                     yield
 

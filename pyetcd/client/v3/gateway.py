@@ -146,7 +146,7 @@ class GatewayClient:
         def open_stream(first: WatchCreateRequest) -> Awaitable[Messages[WatchResponse]]:
             return self.open(WatchRequest(first), WatchResponse, is_watch=True)
 
-        return await self.background.watches.start(request, open_stream)
+        return await self.background.watches.start(request, open_stream, self.log_in)
 
     async def open(
         self,

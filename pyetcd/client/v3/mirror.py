@@ -5,7 +5,7 @@ from typing import Self
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.watch_connection import Compacted, WatchConnection
 from pyetcd.client.v3.wire import Event, Key, KeyValue, header_of, kv_from, range_of
-from pyetcd.client.v3.witness import Witness
+from pyetcd.client.v3.witness import AllKeys
 from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
 
 
@@ -53,8 +53,7 @@ class Mirror:
         """Replace the local copy with a range response, and return the differences as events."""
         old, revision = self.kvs, header_of(response).revision
         self.kvs = {kv.key: kv for kv in map(kv_from, response.kvs)}
-        witness = Witness(self._gateway, self._key_range, limit=0)
-        witness.load(response)
+        witness = AllKeys(self._gateway, self._key_range, response)
         self._watch = WatchConnection(
             self._gateway, self._key_range, after=revision, witness=witness
         )

@@ -108,6 +108,7 @@ class EventStream(AsyncWatch):
             after=after,
             with_previous=with_previous,
             reconnects=reconnects,
+            follows_moves=True,
         )
         self._events: deque[Event] = deque()
         # The revision of a progress notification that followed the buffered events, if any
@@ -116,7 +117,7 @@ class EventStream(AsyncWatch):
 
     async def __aenter__(self) -> Self:
         """Start the watch. Raises Refused or Unavailable if the request fails."""
-        await self._connection.open(samples=True)
+        await self._connection.open()
         self._feed.start()
         return self
 

@@ -8,7 +8,7 @@ from pyetcd.client.messages import Messages
 from pyetcd.client.transport import CHECK_SECONDS
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import Event, KeyRange, event_from, header_of
-from pyetcd.client.v3.witness import Witness
+from pyetcd.client.v3.witness import RecentKeys, Witness
 from pyetcd.protocol.messages.rpc import (
     RangeRequest,
     RangeResponse,
@@ -67,9 +67,13 @@ class WatchConnection:
         with_previous: bool = False,
         watch_id: int = 0,
         reconnects: bool = True,
+        follows_moves: bool = False,
         witness: Witness | None = None,
     ) -> None:
-        """Prepare a watch without connecting. `EventStream` describes the arguments."""
+        """Prepare a watch without connecting. `EventStream` describes most arguments.
+
+        `follows_moves` is for callers that cannot simply read the keys again; see `RecentKeys`.
+        """
         self._gateway = gateway
         self._key_range = key_range
         self._reconnects = reconnects
@@ -77,7 +81,7 @@ class WatchConnection:
         self.cancellation: WatchResponse | None = None
         self._with_previous = bool(with_previous)
         self._watch_id = watch_id
-        self._witness = witness or Witness(gateway, key_range)
+        self._witness = witness or RecentKeys(gateway, follows_moves=follows_moves)
         # Whether a connection was lost, and no later one has been confirmed yet
         self._is_resuming = False
         # The stream that was last confirmed. A slow watch leaves it, and may rejoin it unchecked.
@@ -97,18 +101,13 @@ class WatchConnection:
         self._has_logged_in = False
         self._heard_at = time.monotonic()
 
-    async def open(self, *, samples: bool = False) -> None:
-        """Start the watch. Raises Refused or Unavailable if the request fails.
-
-        With `samples`, it can recognize another history even before it has received an event.
-        """
+    async def open(self) -> None:
+        """Start the watch. Raises Refused or Unavailable if the request fails."""
         await self._connect()
         try:
             # Without a start revision, the watch starts at the revision in the first message.
             while not self._next_revision:
                 await self._receive()
-            if samples and await self._witness.sample(self._next_revision - 1):
-                self._reach(self._next_revision - 1)
         except BaseException:
             self.close()
             raise
@@ -211,10 +210,12 @@ class WatchConnection:
         witness.cluster_id = witness.cluster_id or header.cluster_id
         if not self._next_revision:
             self._reach(revision)
+        elif not self._reached:
+            self._reach(min(revision, self._next_revision - 1))
         elif revision < self._reached:
             # Either the member lags, or the cluster was restored from a backup and has lost
             # revisions that this watch has seen. A linearizable read tells which.
-            request = RangeRequest(*self._key_range, count_only=True)
+            request = RangeRequest(self._key_range[0] or b"\0", count_only=True)
             revision = header_of(await self._gateway.read(request, RangeResponse)).revision
         has_moved = self._is_resuming and shared is not self._confirmed
         is_in_doubt = has_moved or header.cluster_id != witness.cluster_id

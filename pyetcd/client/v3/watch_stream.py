@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 
 from pyetcd.client.endpoints import Endpoints
-from pyetcd.client.errors import Refused
+from pyetcd.client.errors import ClientError, Refused
 from pyetcd.client.liveness import log
 from pyetcd.client.messages import Duplex, Messages
 from pyetcd.client.transport import CHECK_SECONDS, HUNG
@@ -20,16 +20,23 @@ from pyetcd.client.v3.tenure import running
 from pyetcd.protocol.messages.rpc import (
     WatchCancelRequest,
     WatchCreateRequest,
+    WatchProgressRequest,
     WatchRequest,
     WatchResponse,
 )
 
 # Opens a stream with its first watch
 Open: TypeAlias = Callable[[WatchCreateRequest], Awaitable[Messages[WatchResponse]]]
+# Replaces a token, unless that has happened already
+LogIn: TypeAlias = Callable[[str], Awaitable[None]]
 
 # A watch with this much unread leaves a stream that it shares, and resumes once it has caught up.
 MAX_UNREAD_BYTES: Final = 1 << 20
 _OVERHEAD_BYTES: Final = 100
+# How long a check waits for the response to a progress request
+_PROGRESS_SECONDS: Final = 0.5
+# How servers reject a watch for its token. etcd 3.4 always gives the last reason.
+_STALE_TOKEN: Final = ("invalid auth token", "revision of auth store is old", "permission denied")
 
 
 def size_of(response: WatchResponse) -> int:
@@ -46,12 +53,12 @@ class WatchStreams:
         self._streams: list[_Stream] = []
 
     async def start(
-        self, request: WatchCreateRequest, open_stream: Open
+        self, request: WatchCreateRequest, open_stream: Open, log_in: LogIn
     ) -> Messages[WatchResponse]:
         """Start a watch, adding a number of its own to its ID. Raises what `open_stream` does."""
         while self._endpoints.speaks_grpc:
             stream = next((stream for stream in self._streams if stream.takes_watches), None)
-            stream = stream or _Stream(self._endpoints, self._streams, open_stream)
+            stream = stream or _Stream(self._endpoints, self._streams, open_stream, log_in)
             if (responses := await stream.add(request)) is not None:
                 return responses
         return await open_stream(request)
@@ -117,7 +124,9 @@ class _Watch(Messages[WatchResponse]):
 class _Stream:
     """One stream, which is closed when its last watch leaves."""
 
-    def __init__(self, endpoints: Endpoints, streams: list["_Stream"], open_stream: Open) -> None:
+    def __init__(
+        self, endpoints: Endpoints, streams: list["_Stream"], open_stream: Open, log_in: LogIn
+    ) -> None:
         # An ordered set
         self.watches: dict[_Watch, None] = {}
         # Cleared while the only watch has too much unread, so that flow control holds the server
@@ -127,6 +136,9 @@ class _Stream:
         self._streams = streams
         self._duplex: Duplex[WatchResponse] | None = None
         self._token = ""
+        self._log_in = log_in
+        # Set when a check is rejected for the token, which a stream cannot change
+        self._token_is_stale = asyncio.Event()
         self._numbers = itertools.count(1)
         self._by_id: dict[int, _Watch] = {}
         # The requests to create a watch that have not been sent, and those that await a response.
@@ -211,7 +223,7 @@ class _Stream:
             if isinstance(responses, Duplex):
                 self._duplex, self._token = responses, self._endpoints.authorization
                 first.settle(first)
-                with running(self._check(responses)):
+                with running(self._check(responses)), running(self._end_if_stale(responses)):
                     while (response := await responses.next()) is not None:
                         await self._dispatch(response)
             elif first in self.watches:
@@ -232,6 +244,8 @@ class _Stream:
         if watch is not None and is_new and self._keeps_ids is None:
             self._keeps_ids = response.watch_id == watch.request.watch_id
         self._send_unsent()
+        if watch is None and response.created and response.cancel_reason.endswith(_STALE_TOKEN):
+            self._token_is_stale.set()
         if watch is None and not is_new:
             watch = self._by_id.get(response.watch_id)
         if watch is None or watch not in self.watches:
@@ -259,26 +273,51 @@ class _Stream:
         self._duplex.send(WatchRequest(cancel_request=WatchCancelRequest(watch_id)))
 
     async def _check(self, duplex: Duplex[WatchResponse]) -> None:
-        """Ask a silent stream for a response, and end it if none comes.
-
-        A progress request would not do, because servers ignore it while a watch waits for a future
-        revision. Instead, an existing watch is created again, which they reject as a duplicate.
-        """
+        """Ask a silent stream for a response, and end it if none comes."""
         loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(CHECK_SECONDS - duplex.silent_seconds)
             await self.has_room.wait()
             if duplex.silent_seconds < CHECK_SECONDS * 0.9:
                 continue
-            for watch_id, watch in itertools.islice(self._by_id.items(), 1):
-                keys = watch.request.key, watch.request.range_end
-                self._unsent.append((WatchCreateRequest(*keys, watch_id=watch_id), None))
-                self._send_unsent()
             asked_at = loop.time()
-            await asyncio.sleep(CHECK_SECONDS)
+            with running(self._ask(duplex)):
+                await asyncio.sleep(CHECK_SECONDS)
             if duplex.silent_seconds > loop.time() - asked_at and self.has_room.is_set():
                 reason = f"no response to a check within {CHECK_SECONDS:g} s"
                 log.warning(HUNG, duplex.endpoint, reason)
                 self._endpoints.avoid(duplex.endpoint)
                 duplex.abandon()
                 return
+
+    async def _ask(self, duplex: Duplex[WatchResponse]) -> None:
+        """Create an existing watch again, which servers reject as a duplicate.
+
+        etcd logs that request if its token has expired, so a stream with a token first tries a
+        progress request. That alone would not do, because servers ignore it while a watch waits
+        for a future revision, and etcd's gRPC proxy does not support it.
+        """
+        if self._token and self._keeps_ids:
+            duplex.send(WatchRequest(progress_request=WatchProgressRequest()))
+            silent_seconds = duplex.silent_seconds
+            await asyncio.sleep(_PROGRESS_SECONDS)
+            if duplex.silent_seconds < silent_seconds:
+                return
+        for watch_id, watch in itertools.islice(self._by_id.items(), 1):
+            # Only the first key, because etcd's gRPC proxy reads the range to check permissions
+            self._unsent.append((WatchCreateRequest(watch.request.key, watch_id=watch_id), None))
+            self._send_unsent()
+
+    async def _end_if_stale(self, duplex: Duplex[WatchResponse]) -> None:
+        """Make the watches reconnect with a new token. If there is none, they still work here."""
+        while True:
+            await self._token_is_stale.wait()
+            self._token_is_stale.clear()
+            try:
+                await self._log_in(self._token)
+            except Refused:
+                return
+            except ClientError:
+                continue
+            if self._endpoints.authorization != self._token:
+                duplex.close()

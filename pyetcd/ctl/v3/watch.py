@@ -188,6 +188,7 @@ class _Watch:
             (request.key, request.range_end),
             request.start_revision,
             with_previous=request.prev_kv,
+            follows_moves=True,
         )
         # The revision before which all events have been printed, or 0 until the watch is open
         self._next_revision = 0
@@ -196,7 +197,7 @@ class _Watch:
         """Run until interrupted. Raises Failed if the watch is cancelled or the program fails."""
         connection, settings = self._connection, self._cluster.settings
         try:
-            await self._cluster.connected(lambda: connection.open(samples=True))
+            await self._cluster.connected(connection.open)
             while True:
                 self._next_revision = connection.next_revision
                 await self._handle((await connection.next()).message)

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import AsyncExitStack
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -28,6 +29,8 @@ class WatchServer(Server):
         # The streams that a balancer has sent to a member that now hangs
         self.hung: set[tuple[Peer, int]] = set()
         self.requests = 0
+        self.expired_token = b"none"
+        self.token_rejections = 0
 
     def change(self, key: bytes) -> None:
         event = Event(kv=KeyValue(key, mod_revision=8))
@@ -47,8 +50,15 @@ class WatchServer(Server):
             return
         self.requests += 1
         request = WatchRequest.decode(data[PREFIX_BYTES:])
+        if request.progress_request is not None:
+            return  # As while a watch waits for a future revision
         if (create := request.create_request) is None:
             del watches[request.cancel_request.watch_id]
+        elif self.expired_token in peer.headers[stream].values():
+            self.token_rejections += 1
+            reason = "etcdserver: invalid auth token"
+            refusal = WatchResponse(None, -1, created=True, canceled=True, cancel_reason=reason)
+            self._send((peer, stream), refusal)
         elif create.watch_id in watches or create.key == b"secret":
             refusal = WatchResponse(None, -1, created=True, canceled=True, cancel_reason="no")
             self._send((peer, stream), refusal)
@@ -171,3 +181,29 @@ async def test_watch_after_a_new_login_gets_a_stream_with_the_new_token(server: 
             (True, False),
             (False, True),
         ]
+
+
+@virtual
+async def test_stream_is_replaced_once_for_each_token_that_expires(server: WatchServer, caplog):
+    async def log_in(old_token: str) -> None:
+        client._endpoints.authorization = f"{old_token}+"
+
+    client = AsyncClient(URL)
+    client._endpoints.authorization, client._gateway.log_in = "token", log_in
+    async with client, client.watch("k"):
+        for expiries in range(3):
+            await asyncio.sleep(4 * CHECK_SECONDS)
+            assert (server.token_rejections, len(server.streams)) == (expiries, 1 + expiries)
+            server.expired_token = client._gateway.token.encode()
+    assert caplog.text == ""
+
+
+@virtual
+async def test_stream_is_kept_if_the_password_no_longer_works(server: WatchServer):
+    client, log_in = AsyncClient(URL), AsyncMock(side_effect=Refused(400, "authentication failed"))
+    client._endpoints.authorization, client._gateway.log_in = "token", log_in
+    async with client, client.watch("k") as events:
+        server.expired_token = b"token"
+        await asyncio.sleep(4 * CHECK_SECONDS)
+        server.change(b"k")
+        assert ((await anext(events)).kv.key, log_in.await_count) == ("k", 1)

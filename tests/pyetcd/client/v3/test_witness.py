@@ -2,14 +2,15 @@
 
 import asyncio
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from urllib.parse import urlsplit
 
 import pytest
 
 from pyetcd.client import AsyncClient, Compacted
 from pyetcd.client.v3.gateway import GatewayClient
-from pyetcd.client.v3.witness import SAMPLE_SIZE
+from pyetcd.client.v3.watch_connection import WatchConnection
+from pyetcd.client.v3.witness import RECENT_KEYS
 from pyetcd.testing import Server
 from tests.pyetcd.client.v3.relay import Relay
 from tests.pyetcd.client.v3.servers import SERVERS, command_of
@@ -17,7 +18,7 @@ from tests.support.polling import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
-MANY = [(f"k{number:02}", "v") for number in range(2 * SAMPLE_SIZE)]
+MANY = [(f"k{number:02}", "v") for number in range(2 * RECENT_KEYS)]
 LARGE = "v" * 300_000
 # The writes before the watch starts, those that it sees, and those of the other history instead.
 # A value of None deletes the key.
@@ -29,7 +30,6 @@ HISTORIES = {
     "lost deletion": ([("k", "1")], [("k", None)], [("k", "1"), ("other", "")]),
     "large range": (MANY, [("k12", "blue")], [*MANY, ("k12", "green")]),
     "second key": ([("k1", ""), ("k2", "blue")], [], [("k1", ""), ("k2", "green")]),
-    "large value": ([("k", LARGE + "blue")], [], [("k", LARGE + "green")]),
     "large event": (MANY, [("k12", LARGE + "blue")], [*MANY, ("k12", LARGE + "green")]),
     "lost write before a large key that was deleted": (
         [("k", "1")],
@@ -87,7 +87,7 @@ async def test_another_history_is_noticed_and_the_same_one_is_followed(clusters,
             await until(lambda: bool(changes))
             changes.clear()
         redirect(relay, green)
-        if is_same:
+        if is_same or not seen:  # Without an event, only the mapping has keys to compare.
             assert (await anext(events)).kv.key == "k-new"
         else:
             with pytest.raises(Compacted):
@@ -102,13 +102,14 @@ async def test_another_history_is_noticed_and_the_same_one_is_followed(clusters,
 async def test_after_a_compaction_only_the_same_cluster_is_followed(clusters, is_same: bool):
     align(clusters)
     blue, target = clusters[0], clusters[not is_same]
-    for server, color in zip(clusters, ("blue", "green"), strict=True):
-        await write(server, [("k", color)])
     async with (
         Relay(blue.url) as relay,
         AsyncClient(relay.url) as client,
         client.watch_prefix("k", wait_seconds=20) as events,
     ):
+        for server, color in zip(clusters, ("blue", "green"), strict=True):
+            await write(server, [("k", color)])
+        await anext(events)
         mapping = await client.mapping("k")
         redirect(relay, target)
         # This blocks the loop. The next event survives, but the state before it does not.
@@ -123,6 +124,22 @@ async def test_after_a_compaction_only_the_same_cluster_is_followed(clusters, is
         assert mapping["k"] == target.client.get_value("k")
 
 
+@pytest.mark.parametrize("clusters", ["etcd"], indirect=True)
+async def test_new_cluster_id_is_logged_by_an_idle_watch_and_checked_by_a_lock(clusters, caplog):
+    align(clusters)
+    blue, green = clusters
+    async with Relay(blue.url) as relay, AsyncClient(relay.url) as client:
+        with closing(WatchConnection(client._gateway, (b"k", b""))) as of_lock:
+            await of_lock.open()
+            async with client.watch("k", wait_seconds=20) as events:
+                redirect(relay, green)
+                await write(green, [("k", "green")])
+                assert (await anext(events)).kv.value == b"green"
+                with pytest.raises(Compacted):
+                    await of_lock.next()
+    assert caplog.text.count("a watch continues on cluster") == 1
+
+
 @pytest.fixture
 def values_read(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """The values that the responses to range requests have carried."""
@@ -135,20 +152,6 @@ def values_read(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
     monkeypatch.setattr(GatewayClient, "call", recording)
     return values
-
-
-async def test_one_large_value_is_read_to_start_and_resume_a_watch(etcd: Server, values_read):
-    await write(etcd, [(key, LARGE) for key, _ in MANY[:SAMPLE_SIZE]])
-    async with (
-        Relay(etcd.url) as relay,
-        AsyncClient(relay.url) as client,
-        client.watch_prefix("k", wait_seconds=20) as events,
-    ):
-        assert len(values_read) == 1
-        redirect(relay, etcd)
-        await write(etcd, [("k-new", "")])
-        assert (await anext(events)).kv.key == "k-new"
-    assert len(values_read) == 2
 
 
 @pytest.mark.parametrize("is_namespace", [False, True])

@@ -32,7 +32,7 @@ KUBERNETES := build/kubernetes/installed.stamp
 INSTALLED := PYTHONSAFEPATH=1 build/wheel/bin/python
 CRASHES := tests/cluster/test_crash.py
 COMMIT := $(shell git rev-parse HEAD 2>/dev/null || echo 1)
-SOURCES := raft pyetcd scripts examples tests setup.py
+SOURCES := raft pyetcd scripts examples tests deploy/etcd3/etcd3 setup.py
 
 # Members start faster with bytecode.
 unexport PYTHONDONTWRITEBYTECODE

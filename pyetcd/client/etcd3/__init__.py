@@ -1,4 +1,4 @@
-"""The API of python-etcd3 0.12, on top of `pyetcd.client.Client`.
+"""The API of python-etcd3 0.12 and its master branch, on top of `pyetcd.client.Client`.
 
 Replace `import etcd3` with `from pyetcd.client import etcd3`. Names and modules follow
 python-etcd3's, since programs use them, as in `etcd3.events.PutEvent`. `Etcd3Client` inherits its
@@ -16,7 +16,7 @@ from pyetcd.client.etcd3 import (
     utils,
     watch,
 )
-from pyetcd.client.etcd3.client import Etcd3Client, client
+from pyetcd.client.etcd3.client import Endpoint, Etcd3Client, MultiEndpointEtcd3Client, client
 from pyetcd.client.etcd3.exceptions import Etcd3Exception
 from pyetcd.client.etcd3.leases import Lease
 from pyetcd.client.etcd3.locks import Lock
@@ -27,6 +27,8 @@ __version__ = "0.12.0"
 __all__ = [
     "client",
     "Etcd3Client",
+    "MultiEndpointEtcd3Client",
+    "Endpoint",
     "Transactions",
     "Lease",
     "Lock",

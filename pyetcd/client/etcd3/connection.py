@@ -40,6 +40,8 @@ class Connection:
         user: str | None = None,
         password: str | None = None,
         grpc_options: object = None,
+        *,
+        reconnect_seconds: float | None = None,
     ) -> None:
         """Create a client. It logs in at once if it has a `user`, and else connects on first use.
 
@@ -47,15 +49,21 @@ class Connection:
         `HOST:PORT`, or a host that listens on `port`. `ca_cert` enables TLS, and `cert_cert` and
         `cert_key` add a client certificate. `timeout` is in seconds, and applies to each member
         that a request tries. `grpc_options` is ignored.
+
+        With `reconnect_seconds`, a watch or a wait for a lock raises ConnectionFailedError if it
+        cannot resume within that time after losing its connection. With None, it keeps trying.
         """
+        if reconnect_seconds is not None and not reconnect_seconds > 0:
+            raise ValueError(f"reconnect_seconds must be positive or None, not {reconnect_seconds}")
         if (user is None) != (password is None):
             raise ValueError("user and password must be specified together")
         if ca_cert and bool(cert_cert) != bool(cert_key):
             raise ValueError("cert_cert and cert_key must be specified together")
         hosts = _RESOLVER.sub("", host).split(",") if isinstance(host, str) else host
         scheme = "https" if ca_cert else "http"
-        urls = [_url_of(scheme, name.strip(), port) for name in hosts if name.strip()]
+        urls = [url_of(scheme, name.strip(), port) for name in hosts if name.strip()]
         self.timeout = timeout
+        self.reconnect_seconds = reconnect_seconds
         self._logged_failure = ""
         self.uses_secure_channel = any(url.startswith("https:") for url in urls)
         tls = None
@@ -110,7 +118,7 @@ class Connection:
             raise translate(error, has_timed_out=has_timed_out) from error
 
 
-def _url_of(scheme: str, host: str, port: int | str) -> str:
+def url_of(scheme: str, host: str, port: int | str) -> str:
     """Complete a host, unless it already has a scheme or a port."""
     if host.startswith("unix:"):
         return host

@@ -6,6 +6,7 @@ from functools import cache
 from typing import Any, Final
 
 from pyetcd.client import ClientError, Closed, Compacted, Refused, Unavailable
+from pyetcd.client.v3.watch_connection import Disconnected
 from pyetcd.protocol import v3_errors
 
 
@@ -33,6 +34,10 @@ class ConnectionTimeoutError(Etcd3Exception):
 
     def __str__(self) -> str:
         return "etcd connection timeout"
+
+
+class NoServerAvailableError(Etcd3Exception):
+    """Never raised, because every request tries all endpoints. Programs may still catch it."""
 
 
 class PreconditionFailedError(Etcd3Exception):
@@ -121,6 +126,8 @@ def translate(error: Exception, *, has_timed_out: bool = False) -> Exception:
             translated = kind(message) if kind else _rpc_error(code, message)
         case Unavailable():
             translated = ConnectionTimeoutError() if has_timed_out else ConnectionFailedError()
+        case Disconnected():
+            translated = ConnectionFailedError()
         case Compacted():
             translated = RevisionCompactedError(error.revision)
         case Closed():
@@ -131,3 +138,12 @@ def translate(error: Exception, *, has_timed_out: bool = False) -> Exception:
             return error
     translated.__cause__ = error
     return translated
+
+
+def for_callback(error: Exception) -> Exception:
+    """Return a translated error as a watch callback expects it: a lost connection is gRPC's."""
+    if not isinstance(error, ConnectionFailedError):
+        return error
+    unavailable = _rpc_error(StatusCode.UNAVAILABLE, str(error.__cause__))
+    unavailable.__cause__ = error.__cause__
+    return unavailable

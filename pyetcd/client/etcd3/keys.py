@@ -1,9 +1,9 @@
 """The methods of `Etcd3Client` that read and write keys."""
 
+import operator
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, Literal, TypeAlias, TypedDict, Unpack, overload
 
-from pyetcd.client.endpoints import warn
 from pyetcd.client.etcd3 import etcdrpc
 from pyetcd.client.etcd3.connection import Connection
 from pyetcd.client.etcd3.transactions import (
@@ -25,16 +25,18 @@ SortTarget: TypeAlias = Literal["key", "version", "create", "mod", "value"] | No
 
 _ORDERS: Final = {"ascend": rpc.SortOrder.ASCEND, "descend": rpc.SortOrder.DESCEND}
 _TARGETS: Final = {target.name.lower(): target for target in rpc.SortTarget}
-# python-etcd3 accepts these options but never sends them, and programs may depend on the result.
-_IGNORED: Final = (
-    *("limit", "revision", "count_only", "min_mod_revision", "max_mod_revision"),
-    *("min_create_revision", "max_create_revision"),
-)
 
 
 class ReadOptions(TypedDict, total=False):
     keys_only: bool
     serializable: bool
+    count_only: bool
+    limit: int | None
+    revision: int | None
+    min_mod_revision: int | None
+    max_mod_revision: int | None
+    min_create_revision: int | None
+    max_create_revision: int | None
 
 
 class RangeOptions(ReadOptions, total=False):
@@ -60,13 +62,17 @@ Item: TypeAlias = tuple[bytes, KVMetadata]
 class KeyMethods(Connection):
     transactions = Transactions()
 
-    def get(self, key: Text, *, serializable: bool = False) -> Item | tuple[None, None]:
+    def get(
+        self, key: Text, *, serializable: bool = False, **options: Any
+    ) -> Item | tuple[None, None]:
         """Return a key's value and metadata, or `(None, None)`. `serializable` may be stale."""
-        return next(_items(self.get_response(key, serializable)), (None, None))
+        return next(_items(self.get_response(key, serializable, **options)), (None, None))
 
-    def get_response(self, key: Text, serializable: bool = False) -> etcdrpc.RangeResponse:
+    def get_response(
+        self, key: Text, serializable: bool = False, **options: Any
+    ) -> etcdrpc.RangeResponse:
         """Like `get`, but return the whole response."""
-        return self.get_range_response(key, b"", serializable=serializable)
+        return self.get_range_response(key, b"", serializable=serializable, **options)
 
     def get_prefix(self, key_prefix: Text, **options: Unpack[RangeOptions]) -> Iterator[Item]:
         """Iterate over the values and metadata of the keys with a prefix."""
@@ -96,15 +102,13 @@ class KeyMethods(Connection):
         **options: Unpack[ReadOptions],
     ) -> etcdrpc.RangeResponse:
         """Like `get_range`, but return the whole response."""
-        _check_options(options)
         request = rpc.RangeRequest(
             to_bytes(range_start),
             to_bytes(range_end or b""),
             sort_order=_choice("sort order", sort_order, _ORDERS),
             sort_target=_choice("sort target", sort_target, _TARGETS),
-            serializable=bool(options.get("serializable")),
-            keys_only=bool(options.get("keys_only")),
         )
+        _set_options(request, options)
         return etcdrpc.RangeResponse(self._call(request, rpc.RangeResponse, idempotent=True))
 
     def get_all(self, **options: Unpack[RangeOptions]) -> Iterator[Item]:
@@ -186,12 +190,11 @@ def _items(response: etcdrpc.RangeResponse) -> Iterator[Item]:
     return ((kv.value, KVMetadata(kv, response.header)) for kv in response.kvs)
 
 
-def _check_options(options: Mapping[str, object]) -> None:
+def _set_options(request: rpc.RangeRequest, options: Mapping[str, Any]) -> None:
     for name, value in options.items():
-        if name not in (*_IGNORED, *ReadOptions.__annotations__):
+        if (kind := ReadOptions.__annotations__.get(name)) is None:
             raise TypeError(f"unexpected keyword argument {name!r}")
-        if name in _IGNORED and value:
-            warn(f"{name} is ignored, as in python-etcd3; it works with pyetcd.client.Client")
+        setattr(request, name, bool(value) if kind is bool else operator.index(value or 0))
 
 
 def _choice(name: str, value: str | None, choices: Mapping[str, int]) -> int:

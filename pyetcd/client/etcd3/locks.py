@@ -10,6 +10,7 @@ from typing import Self
 from pyetcd.base.system import real_time as time
 from pyetcd.client.etcd3 import etcdrpc
 from pyetcd.client.etcd3.exceptions import (
+    ConnectionFailedError,
     Etcd3Exception,
     RevisionCompactedError,
     RpcError,
@@ -20,6 +21,7 @@ from pyetcd.client.etcd3.leases import Lease, LeaseMethods
 from pyetcd.client.etcd3.transactions import Create, Delete, Get, Put, Value
 from pyetcd.client.etcd3.utils import Text, to_bytes
 from pyetcd.client.etcd3.watch import WatchMethods
+from pyetcd.client.v3.watch_connection import CannotResume
 
 
 class Lock:
@@ -54,8 +56,13 @@ class Lock:
             left = None if timeout is None else started + timeout - time.monotonic()
             if left is not None and left <= 0:
                 return False
-            with suppress(WatchTimedOut, RevisionCompactedError):
+            try:
                 self.etcd_client.watch_once(self.key, left, start_revision=taken_at + 1)
+            except (WatchTimedOut, RevisionCompactedError):
+                pass
+            except ConnectionFailedError as error:
+                if not isinstance(error.__cause__, CannotResume):
+                    raise
         return True
 
     def _try(self) -> int:

@@ -31,6 +31,9 @@ def increment_last_byte(byte_string: bytes) -> bytes:
     return stem[:-1] + bytes([stem[-1] + 1]) if stem else b"\0"
 
 
+prefix_range_end = increment_last_byte  # Its name on python-etcd3's master branch
+
+
 def lease_to_id(lease: AnyLease) -> int:
     """Return the ID of a lease, which may be an ID already, or 0 for None."""
     return int(getattr(lease, "id", lease) or 0)  # type: ignore[arg-type]

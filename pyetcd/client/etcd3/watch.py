@@ -1,4 +1,4 @@
-"""Watches, which resume instead of failing when their connection is lost."""
+"""Watches, which resume after a lost connection, within `reconnect_seconds` if that is set."""
 
 import itertools
 import logging
@@ -15,7 +15,12 @@ from pyetcd.client import Closed
 from pyetcd.client.etcd3 import etcdrpc
 from pyetcd.client.etcd3.connection import Connection
 from pyetcd.client.etcd3.events import Event, new_event
-from pyetcd.client.etcd3.exceptions import ConnectionTimeoutError, WatchTimedOut, translate
+from pyetcd.client.etcd3.exceptions import (
+    ConnectionTimeoutError,
+    WatchTimedOut,
+    for_callback,
+    translate,
+)
 from pyetcd.client.etcd3.utils import Text, increment_last_byte, to_bytes
 from pyetcd.client.v3.tenure import running
 from pyetcd.client.v3.watch_connection import WatchConnection
@@ -80,6 +85,7 @@ class WatchMethods(Connection):
             if watch_id in self._watches:
                 if isinstance(received, Exception):
                     self.cancel_watch(watch_id)
+                    received = for_callback(received)
                 callback(received)
 
         schedule = self._callbacks.start()
@@ -200,6 +206,7 @@ class WatchMethods(Connection):
             (to_bytes(key), to_bytes(range_end or b"")),
             operator.index(start_revision or 0),
             with_previous=prev_kv,
+            reconnect_seconds=self.reconnect_seconds,
             follows_moves=True,
         )
         # A filter has the same number as the type of event that it omits.

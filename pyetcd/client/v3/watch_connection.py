@@ -1,6 +1,8 @@
 """`WatchConnection` reads the messages of one watch, and moves it to another member if needed."""
 
-from typing import Final, NamedTuple
+import asyncio
+from collections.abc import Awaitable
+from typing import Final, NamedTuple, TypeVar
 
 from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import ClientError, Refused, refusal
@@ -16,6 +18,8 @@ from pyetcd.protocol.messages.rpc import (
     WatchCreateRequest,
     WatchResponse,
 )
+
+T = TypeVar("T")
 
 # A stream that works is never silent for longer, because it is checked.
 _MAX_SILENT_SECONDS: Final = CHECK_SECONDS + 1
@@ -38,7 +42,11 @@ class Compacted(ClientError):
 
 
 class Disconnected(ClientError):
-    """A watch that must not reconnect has lost its connection. The message may give a reason."""
+    """A watch has lost its connection for longer than it may. The message may give a reason."""
+
+
+class CannotResume(Disconnected):
+    """A watch with `reconnect_seconds` has reached a member again, but cannot continue there."""
 
 
 class Update(NamedTuple):
@@ -67,16 +75,23 @@ class WatchConnection:
         with_previous: bool = False,
         watch_id: int = 0,
         reconnects: bool = True,
+        reconnect_seconds: float | None = None,
         follows_moves: bool = False,
         witness: Witness | None = None,
     ) -> None:
         """Prepare a watch without connecting. `EventStream` describes most arguments.
 
+        With `reconnect_seconds`, any failure to resume within that time raises Disconnected.
         `follows_moves` is for callers that cannot simply read the keys again; see `RecentKeys`.
         """
         self._gateway = gateway
         self._key_range = key_range
         self._reconnects = reconnects
+        self._reconnect_seconds = reconnect_seconds
+        # When the last confirmed connection was closed
+        self._closed_at = 0.0
+        # Whether a connection has broken since the last update
+        self._was_interrupted = False
         # The response that cancelled the watch, unless a server has accepted it again since
         self.cancellation: WatchResponse | None = None
         self._with_previous = bool(with_previous)
@@ -107,7 +122,7 @@ class WatchConnection:
         try:
             # Without a start revision, the watch starts at the revision in the first message.
             while not self._next_revision:
-                await self._receive()
+                await self._in_time(self._receive())
         except BaseException:
             self.close()
             raise
@@ -116,7 +131,8 @@ class WatchConnection:
         """Close the connection. A later `next` opens a new one."""
         if self._stream is not None:
             if not self._is_resuming:
-                self._heard_at = time.monotonic() - self._stream.silent_seconds
+                self._closed_at = time.monotonic()
+                self._heard_at = self._closed_at - self._stream.silent_seconds
             self._stream.close()
             self._is_resuming, self._stream = True, None
 
@@ -133,17 +149,21 @@ class WatchConnection:
         return seconds if (seconds := stream.silent_seconds) > _MAX_SILENT_SECONDS else 0.0
 
     async def next(self) -> Update:
-        """Wait for events or a progress notification, reconnecting for as long as it takes.
+        """Wait for events or a progress notification, reconnecting if necessary.
 
         Raises Refused if the server rejects the watch, and Compacted if events have been missed.
         """
         try:
             while not self._compacted:
-                if (update := await self._receive()) is not None:
+                if (update := await self._in_time(self._receive())) is not None:
+                    self._was_interrupted = False
                     return update
             raise Compacted(self._compacted)
-        except ClientError:
+        except ClientError as error:
             self.close()
+            is_rejected = isinstance(error, Compacted | Refused)
+            if is_rejected and self._was_interrupted and self._reconnect_seconds:
+                raise CannotResume(f"the watch could not resume: {error}") from error
             raise
 
     async def _connect(self) -> Messages[WatchResponse]:
@@ -154,6 +174,16 @@ class WatchConnection:
         self._stream = await self._gateway.watch(request)
         self._token = self._gateway.token
         return self._stream
+
+    async def _in_time(self, step: Awaitable[T]) -> T:
+        """Await a step, which `reconnect_seconds` limits while the watch is resuming."""
+        if (seconds := self._reconnect_seconds) is None or not self._is_resuming:
+            return await step
+        try:
+            async with asyncio.timeout(self._closed_at + seconds - time.monotonic()):
+                return await step
+        except TimeoutError:
+            raise Disconnected(f"the watch could not reconnect within {seconds:g} s") from None
 
     async def _receive(self) -> Update | None:
         """Handle the next message, or the end of the connection."""
@@ -169,6 +199,7 @@ class WatchConnection:
             # the attempt to reconnect will report it.
             reason = error.args[1]
         if message is None:
+            self._was_interrupted = True
             self.close()
             if not self._reconnects:
                 raise Disconnected(reason)
@@ -199,7 +230,7 @@ class WatchConnection:
         if self._has_logged_in or not self._gateway.has_user:
             self._has_logged_in = False
             raise refusal(400, reason)
-        await self._gateway.until_answered(lambda: self._gateway.log_in(self._token))
+        await self._in_time(self._gateway.until_answered(lambda: self._gateway.log_in(self._token)))
         self._has_logged_in = True
 
     async def _on_created(self, header: ResponseHeader, shared: object) -> None:

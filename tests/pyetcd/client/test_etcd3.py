@@ -79,10 +79,46 @@ def test_prefix_may_end_in_any_byte_but_not_be_empty(client: etcd3.Etcd3Client) 
 
 
 @pytest.mark.slow
-def test_option_that_python_etcd3_ignores_causes_a_warning(client: etcd3.Etcd3Client) -> None:
-    client.transaction([], [client.transactions.put(key, "") for key in ("k1", "k2")])
-    with pytest.warns(RuntimeWarning, match="limit is ignored"):
-        assert len([*client.get_prefix("k", limit=1)]) == 2
+def test_reads_take_the_options_of_the_master_branch(client: etcd3.Etcd3Client) -> None:
+    writes = ("k1", "old"), ("k2", "other"), ("k1", "new")
+    first, second, third = (client.put(*write).header.revision for write in writes)
+
+    def values(**options: object) -> list[bytes]:
+        return [value for value, _ in client.get_prefix("k", **options)]
+
+    assert values(limit=None, revision=None) == [b"new", b"other"]
+    assert values(limit=1) == values(min_mod_revision=third) == [b"new"]
+    assert values(min_create_revision=second) == [b"other"]
+    assert values(revision=first) == [client.get("k1", revision=first)[0]] == [b"old"]
+    counted = client.get_prefix_response("k", count_only=True)
+    assert (counted.count, counted.kvs) == (2, [])
+    with pytest.raises(TypeError):
+        values(limit="1")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("secure", [False, True])
+def test_client_of_several_endpoints_uses_any_that_works(etcd_factory, secure: bool) -> None:
+    etcd = etcd_factory(tls=secure)
+    links = etcd.link(), etcd.link()
+    creds = etcd3.MultiEndpointEtcd3Client.get_secure_creds(etcd.ca_file) if secure else None
+    endpoints = [etcd3.Endpoint(link.host, link.port, secure, creds) for link in links]
+    with etcd3.MultiEndpointEtcd3Client(endpoints, WAIT_SECONDS, failover=True) as client:
+        for link in links:
+            link.crash()
+            assert client.get("k") == (None, None)
+            link.heal()
+
+
+def test_unusable_arguments_are_rejected() -> None:
+    for creds in (None, object()):
+        with pytest.raises(ValueError, match="get_secure_creds"):
+            etcd3.Endpoint("a", 1, creds=creds)
+    creds_of = etcd3.Etcd3Client.get_secure_creds
+    with pytest.raises(ValueError, match="different creds"):
+        etcd3.MultiEndpointEtcd3Client(etcd3.Endpoint(ca, 1, creds=creds_of(ca)) for ca in "ab")
+    with pytest.raises(ValueError, match="reconnect_seconds must be positive"):
+        etcd3.client(reconnect_seconds=0)
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ import pytest
 from pyetcd.client import AsyncClient, Refused
 from pyetcd.client.endpoints import Ranked
 from pyetcd.client.transport import CHECK_SECONDS
+from pyetcd.client.v3.watch_connection import Disconnected, WatchConnection
 from pyetcd.protocol.messages.kv import Event, KeyValue
 from pyetcd.protocol.messages.message import PREFIX_BYTES, prefixed
 from pyetcd.protocol.messages.rpc import ResponseHeader, WatchRequest, WatchResponse
@@ -71,6 +72,11 @@ class WatchServer(Server):
         if stream not in self.hung and not stream[0].is_closed:
             stream[0].h2.send_data(stream[1], prefixed(response.encode()))
             stream[0].flush()
+
+
+def close(peer: Peer, _: int = 0) -> None:
+    peer.is_hung = peer.is_closed = True
+    peer.stream.eof_received()
 
 
 @pytest.fixture
@@ -140,10 +146,6 @@ async def test_new_watch_fails_over_from_a_hung_stream_within_its_timeout(server
 @pytest.mark.every_build
 @virtual
 async def test_watches_reconnect_with_few_attempts(server: WatchServer, caplog):
-    def close(peer: Peer, _: int = 0) -> None:
-        peer.is_hung = peer.is_closed = True
-        peer.stream.eof_received()
-
     async with AsyncClient(URL) as client, AsyncExitStack() as stack:
         watches = [await stack.enter_async_context(client.watch("k")) for _ in range(20)]
         server.handle_probe = close
@@ -207,3 +209,20 @@ async def test_stream_is_kept_if_the_password_no_longer_works(server: WatchServe
         await asyncio.sleep(4 * CHECK_SECONDS)
         server.change(b"k")
         assert ((await anext(events)).kv.key, log_in.await_count) == ("k", 1)
+
+
+@pytest.mark.parametrize("fail", [close, lambda *_: None], ids=["closes", "hangs"])
+@virtual
+async def test_each_outage_gets_the_whole_time_to_reconnect(server: WatchServer, fail):
+    async with AsyncClient(URL, timeout_seconds=0) as client:
+        watch = WatchConnection(client._gateway, (b"k", b""), reconnect_seconds=10)
+        await watch.open()
+        waiting = asyncio.create_task(watch.next())
+        for seconds in (5, 5, 5, 10.1):
+            await asyncio.sleep(12)
+            assert not waiting.done()
+            server.handle_probe = fail
+            close([*server.streams][-1][0])
+            await asyncio.sleep(seconds)
+            server.handle_probe = Peer.respond
+        assert type(waiting.exception()) is Disconnected

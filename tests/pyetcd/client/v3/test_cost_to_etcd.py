@@ -35,7 +35,6 @@ async def test_watch_reads_no_range_and_causes_no_warning(monkeypatch: pytest.Mo
         root, link = etcd.client, etcd.link()
         root.user_add("app", "secret")
         root.user_grant_role("app", "root")
-        start = len(etcd.log)
         async with (
             AsyncClient(link.url, username="app", password="secret") as client,
             client.watch_prefix("k", wait_seconds=30) as events,
@@ -52,5 +51,5 @@ async def test_watch_reads_no_range_and_causes_no_warning(monkeypatch: pytest.Mo
             root.put("k3", "")
             assert (await anext(events)).kv.key == "k3"
             # Other warnings depend on the speed of the machine.
-            assert re.findall(".*(?:auth token|watch).*", etcd.log[start:]) == []
+            assert re.findall(".*(?:invalid auth token|watch request).*", etcd.log) == []
     assert [request for request in requests if getattr(request, "range_end", b"")] == []

@@ -198,21 +198,22 @@ test-conda: $(CONDA_WHEEL)
 
 wheel: $(WHEEL)
 
-# Builds the files of a release in dist: `raft` and the client alone, the sources, and from them a compiled wheel for each
+# Builds the files of a release in dist: `raft`, the client, the `etcd3` alias, the sources, and from them a compiled wheel for each
 # Python, which is then tried in a new environment. uv downloads the Pythons that are not installed.
 PYTHONS ?= 3.11 3.12 3.13 3.14 3.15
 release: $(RUNTIME)
 	$(BIN)/python $(PIP) --editable '.[release]'
 	rm -rf dist build/release
 	$(BIN)/uv build --quiet --sdist
-	$(BIN)/uv build --quiet --wheel --out-dir dist raft
-	$(BIN)/uv build --quiet --wheel --out-dir dist pyetcd/client
+	$(BIN)/uv build --quiet --out-dir dist raft
+	$(BIN)/uv build --quiet --out-dir dist pyetcd/client
+	$(BIN)/uv build --quiet --out-dir dist deploy/etcd3
 	$(MAKE) --no-print-directory --keep-going $(PYTHONS:%=release-%)
 
 release-%:
 	@$(BIN)/uv python find --system $* >/dev/null 2>&1 || $(BIN)/uv python install $* \
 		|| { echo "no wheel for Python $*: install it, then run make $@"; exit 1; }
-	PYETCD_COMPILE=1 $(BIN)/uv build --quiet --wheel --python $* --out-dir build/release/$* dist/*.tar.gz
+	PYETCD_COMPILE=1 $(BIN)/uv build --quiet --wheel --python $* --out-dir build/release/$* dist/pyetcd_server-*.tar.gz
 	PATH="$(CURDIR)/$(BIN):$$PATH" auditwheel repair --wheel-dir dist build/release/$*/*.whl
 	$(BIN)/uv run --quiet --isolated --no-project --python $* --with dist/*-cp$(subst .,,$*)-*.whl \
 		scripts/try_release.py

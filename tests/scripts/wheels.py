@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+import tarfile
 import venv
 import zipfile
 from collections.abc import Iterable
@@ -36,10 +37,19 @@ def make_wheel(source: Path, directory: Path, **variables: str) -> Path:
     return path
 
 
+def make_source_archive(source: Path, directory: Path) -> Path:
+    command = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", directory]
+    subprocess.run(command, cwd=source, check=True, env=user_variables())
+    (path,) = directory.iterdir()
+    with tarfile.open(path) as archive:
+        assert all(member.isfile() for member in archive)  # uv rejects links that leave it.
+    return path
+
+
 class Environment:
     """A virtual environment with one wheel, the dependencies that it declares, and nothing else."""
 
-    def __init__(self, directory: Path, wheel: Path) -> None:
+    def __init__(self, directory: Path, wheel: Path, *, only_dependencies: bool = False) -> None:
         venv.create(directory, symlinks=True)
         self._directory = directory
         (self._packages,) = directory.glob("lib/python*/site-packages")
@@ -47,7 +57,8 @@ class Environment:
         with zipfile.ZipFile(wheel) as archive:
             (info,) = (path for path in zipfile.Path(archive).iterdir() if "dist-info" in path.name)
             self._link(PathDistribution(info).requires or ())
-        self.pip("install", "--no-compile", wheel)
+        if not only_dependencies:
+            self.pip("install", "--no-compile", wheel)
 
     def pip(self, *arguments: str | Path) -> None:
         pip("--python", self._directory / "bin" / "python", *arguments)

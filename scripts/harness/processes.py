@@ -7,6 +7,7 @@ Each member has its own free ports, data directory and log file. A `Cluster` end
 the end of its `with` block. Tests wait for a condition with `wait_for`, and never for a fixed time.
 """
 
+import atexit
 import http.client
 import json
 import os
@@ -19,6 +20,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self, TypeVar
@@ -452,7 +454,8 @@ def wait_for(
 
 
 # They stay reserved until this process ends.
-_ports: list[Any] = []
+_ports = ExitStack()
+atexit.register(_ports.close)
 
 
 def free_port() -> int:
@@ -460,8 +463,7 @@ def free_port() -> int:
     # Not at the top, because most programs that use this module need no server of their own.
     from pyetcd.testing.network import Port
 
-    _ports.append(Port())
-    return _ports[-1].number
+    return _ports.enter_context(closing(Port())).number
 
 
 def reserve_port(port: int) -> bool:
@@ -472,7 +474,7 @@ def reserve_port(port: int) -> bool:
     except OSError:
         reservation.close()
         return False
-    _ports.append(reservation)
+    _ports.enter_context(reservation)
     return port_is_free(port)
 
 

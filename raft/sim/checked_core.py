@@ -7,6 +7,7 @@ from collections.abc import Callable
 from raft.consensus.config import CoreConfig
 from raft.consensus.core import Core
 from raft.consensus.invariants import observe
+from raft.consensus.state import CheckProposal, accept_proposal
 from raft.interfaces import Recovered
 from raft.messages import (
     Append,
@@ -39,8 +40,9 @@ class CheckedCore(Core):
         clock: Callable[[], int],
         log: logging.Logger,
         facts: Facts,
+        check_proposal: CheckProposal = accept_proposal,
     ) -> None:
-        super().__init__(config, recovered, rng, clock, log)
+        super().__init__(config, recovered, rng, clock, log, check_proposal)
         self._facts = facts
         self._moment = observe(self)
         # How long a follower must ignore vote requests after hearing from its leader, in ticks.

@@ -10,6 +10,7 @@ from typing import Final, Protocol
 from raft.codec import decode_envelopes
 from raft.consensus.config import CoreConfig
 from raft.consensus.quorum import has_quorum
+from raft.consensus.state import CheckProposal, accept_proposal
 from raft.interfaces import Recovered, Rejected, StateMachine, Write
 from raft.membership import ConfigChange
 from raft.messages import Envelope
@@ -89,6 +90,8 @@ class Process:
         self.on_end: Action = _do_nothing
         # Returns whether a server's address is known. Messages to unknown servers are dropped.
         self.knows: Callable[[int], bool] = _knows_all
+        # The argument of `Node` with this name. The state machine may set it when it is created.
+        self.check_proposal: CheckProposal = accept_proposal
         self.later(0, self.pump)
         self.storage = TimedStorage(disk, self)
         self.recovered = recovered
@@ -105,6 +108,7 @@ class Process:
             lambda: offset + world.clock.now * NANOSECONDS,
             world.logger,
             world.facts,
+            self.check_proposal,
         )
         self.driver = Driver(
             self.core,

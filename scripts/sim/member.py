@@ -142,6 +142,7 @@ class SimulatedMember:
         if etcd.load.connection_bytes:
             self._listener.budget.limit = etcd.load.connection_bytes
         self._fingerprint = Fingerprint(self.applier, self.state, self.v3_state)
+        process.check_proposal = self.applier.check_proposal
         process.on_end = self._ended
         loop.call_soon(parts.start)
         loop.call_soon(parts.start_upkeep)

@@ -50,6 +50,15 @@ class ImpossibleChange(RaftError, ValueError):
     """The current configuration does not allow the change. The message says why."""
 
 
+def majority_of(voters: int) -> int:
+    """Return the size of the smallest majority."""
+    return voters // 2 + 1
+
+
+def is_majority(count: int, voters: int) -> bool:
+    return count >= majority_of(voters)
+
+
 def encode_change(change: ConfigChange) -> bytes:
     """Encode a change as msgpack: [[[kind, server ID], ...], context]."""
     encoded: bytes = msgpack.packb(change)

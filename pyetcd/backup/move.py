@@ -25,6 +25,7 @@ from pyetcd.backup.live import despite_deletions, inspect_live
 from pyetcd.backup.reading import origin_of, read_member
 from pyetcd.base.parsers.moment import show_moment
 from pyetcd.moved import logger_name
+from pyetcd.protocol.majority import is_majority
 from pyetcd.server.branches.revision_floor import Revisions
 from pyetcd.server.cluster.membership import Member
 from pyetcd.server.startup.identity import BadIdentity, Identity
@@ -202,7 +203,7 @@ def _check_directories(directories: dict[Marker, Path], index: int) -> set[int]:
 
 def _is_quorum(member_ids: Collection[int], members: Iterable[Member]) -> bool:
     voters = [member.id for member in members if not member.is_learner]
-    return 2 * sum(voter in member_ids for voter in voters) > len(voters)
+    return is_majority(sum(voter in member_ids for voter in voters), len(voters))
 
 
 def _doubt(member: Member, marker: Marker | None, index: int) -> str:

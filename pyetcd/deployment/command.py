@@ -33,6 +33,7 @@ from pyetcd.deployment.machines import ADMIN, PEER_PORT, Host, Machine, endpoint
 from pyetcd.deployment.rotation import TRUSTING
 from pyetcd.deployment.settings import DEFAULT_BACKUP_DIR
 from pyetcd.deployment.sharing import is_in_git
+from pyetcd.protocol.majority import majority_of
 
 USAGE: Final = f"""\
 usage: pyetcd init NAME=HOST... [--backup-dir LOCATION]
@@ -475,7 +476,8 @@ def _deliver_certificates(cluster: ClusterFolder) -> str:
 def _fault_tolerance(cluster: ClusterFolder) -> Iterator[str]:
     count = len(cluster.machines)
     if count < 3 or count % 2 == 0:
-        yield f"Failures tolerated: {(count - 1) // 2}. Three members tolerate one, and five two."
+        tolerated = count - majority_of(count)
+        yield f"Failures tolerated: {tolerated}. Three members tolerate one, and five two."
 
 
 def _install(

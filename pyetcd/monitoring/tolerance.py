@@ -7,12 +7,13 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from pyetcd.monitoring.metric import Metric, gauge
+from pyetcd.protocol.majority import is_majority, majority_of
 from pyetcd.server.server import MemberServer
 from pyetcd.server.serving import COMMITS
 
 
 def is_quorum(voters: set[int], members: set[int]) -> bool:
-    return 2 * len(voters & members) > len(voters)
+    return is_majority(len(voters & members), len(voters))
 
 
 def failure_tolerance(
@@ -30,7 +31,8 @@ def failure_tolerance(
             linked[target].discard(source)
     # To survive n failures, the cluster needs a voter that can still lead after losing n peers. It
     # needs n + 1 such voters, because n of them could be the ones that fail.
-    spares = sorted((len(peers) - len(voters) // 2 - 1 for peers in linked.values()), reverse=True)
+    quorum = majority_of(len(voters))
+    spares = sorted((len(peers) - quorum for peers in linked.values()), reverse=True)
     return max(sum(spare >= failures for failures, spare in enumerate(spares)) - 1, 0)
 
 

@@ -11,6 +11,7 @@ from pyetcd.monitoring.links import BrokenLink
 from pyetcd.monitoring.quorum import Observed, Quorum, assess
 from pyetcd.monitoring.report import Report
 from pyetcd.monitoring.tolerance import is_quorum
+from pyetcd.protocol.majority import majority_of
 from raft import STALL_SECONDS
 
 HEALTHY: Final = "healthy"
@@ -138,7 +139,7 @@ def _summary(quorum: Quorum, own_name: str) -> str:
             voters, f"All {voters} members are up"
         )
     if not quorum.is_reachable:
-        return f"{up}; writes have stopped, because they need {voters // 2 + 1}."
+        return f"{up}; writes have stopped, because they need {majority_of(voters)}."
     if tolerance < 0:
         return f"{up}, but writes have stopped, because {_obstacle(quorum)}."
     if quorum.newest.alarms:

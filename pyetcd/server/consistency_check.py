@@ -16,6 +16,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 from zlib import crc32
 
+from pyetcd.protocol.majority import is_majority
 from pyetcd.server.commands import ReportDigest
 
 log = logging.getLogger(__name__)
@@ -117,7 +118,7 @@ class ConsistencyCheck:
             return
         counted = Counter(checksum for member, checksum in reports.items() if member in members)
         most, count = max(counted.items(), key=lambda item: item[1])
-        if 2 * count > len(members):
+        if is_majority(count, len(members)):
             if most != own:
                 raise Diverged(raft_index, own, most)
         elif len(reports) == len(members) and len(counted) > 1:

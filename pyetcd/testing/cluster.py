@@ -8,6 +8,7 @@ from typing import Final
 from unittest import SkipTest
 
 from pyetcd.base.system import real_time as time
+from pyetcd.protocol.majority import is_majority
 from pyetcd.testing.certificates import certificates
 from pyetcd.testing.executable import Executable
 from pyetcd.testing.in_process import InProcess
@@ -137,7 +138,7 @@ class Cluster(Startable):
                 if member.leader_id == leader.member_id
                 and self._network.connects(member.member_id, leader.member_id)
             ]
-            if leader in followers and 2 * len(followers) > len(self.members):
+            if leader in followers and is_majority(len(followers), len(self.members)):
                 return leader
         return None
 

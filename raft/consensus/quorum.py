@@ -7,6 +7,7 @@ In a joint configuration, a decision needs majorities of both the old and the ne
 from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import Enum
 
+from raft.membership import is_majority, majority_of
 from raft.types import Configuration
 
 
@@ -20,11 +21,9 @@ def committed_index(voters: Sequence[int], match: Callable[[int], int]) -> int:
     """Return the highest index reached by a majority of `voters`, or 0 if there are no voters."""
     if not voters:
         return 0
-    # Pick the lower median. For example, three of four voters have reached the second lowest index,
-    # and three of five have reached the third lowest.
     matches = [match(voter) for voter in voters]
     matches.sort()
-    return matches[(len(voters) - 1) // 2]
+    return matches[-majority_of(len(voters))]
 
 
 def joint_committed_index(configuration: Configuration, match: Callable[[int], int]) -> int:
@@ -54,4 +53,4 @@ def has_quorum(configuration: Configuration, servers: Collection[int]) -> bool:
 
 
 def _has_majority(voters: Sequence[int], servers: Collection[int]) -> bool:
-    return 2 * sum(voter in servers for voter in voters) > len(voters)
+    return is_majority(sum(voter in servers for voter in voters), len(voters))

@@ -6,6 +6,7 @@ from types import TracebackType
 from typing import Any, Final, Generic, Self, TypeVar
 
 from raft.errors import RaftError, Stopped
+from raft.membership import is_majority
 from raft.server.blocking import BlockingServer
 from raft.server.divergence.consistency_check import StatesDiffer
 from raft.server.server import Server
@@ -171,7 +172,8 @@ class Cluster(Generic[A]):
                     for server_id, other in self.servers.items()
                     if other.leader == status.leader
                 ]
-                if status.role == "leader" and 2 * len({*followers} & {*voters}) > len(voters):
+                has_quorum = is_majority(len({*followers} & {*voters}), len(voters))
+                if status.role == "leader" and has_quorum:
                     return server
             await asyncio.sleep(_LOOK_SECONDS)
 

@@ -3,6 +3,8 @@
 from collections.abc import Collection
 from typing import Protocol
 
+from raft.membership import is_majority
+
 
 class Links(Protocol):
     """What one server knows about the links. `Transport` documents the methods."""
@@ -40,6 +42,6 @@ def find_essential_link(
         ]
     for candidate in candidates:
         lost = {end for link in relayed if candidate in link for end in link} - {candidate}
-        if 2 * len(connected - lost) > len(remaining):
+        if is_majority(len(connected - lost), len(remaining)):
             return None
     return min(relayed, default=None)

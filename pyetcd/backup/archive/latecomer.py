@@ -11,6 +11,7 @@ from pyetcd.backup.archive.catalog import History
 from pyetcd.backup.archive.choice.survey import Survey
 from pyetcd.backup.archive.replay import replay_to
 from pyetcd.backup.errors import BackupError
+from pyetcd.protocol.majority import is_majority
 from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS
 
 
@@ -43,4 +44,4 @@ def _awaits(branches: Branches, history: History, name: str) -> bool:
     except BackupError:
         return False
     absent = [member.name for member in members if not member.client_urls]
-    return name in absent and 2 * len(absent) < len(members)
+    return name in absent and is_majority(len(members) - len(absent), len(members))

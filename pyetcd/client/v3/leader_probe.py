@@ -11,6 +11,7 @@ from pyetcd.client.errors import ClientError
 from pyetcd.client.request import JSON, EndpointRequest
 from pyetcd.client.transport import CONTINUE_SECONDS, NEEDS_LEADER
 from pyetcd.client.v3.tenure import running
+from pyetcd.protocol.majority import is_majority
 from pyetcd.protocol.messages.cluster import MemberListRequest
 from pyetcd.protocol.messages.maintenance import StatusRequest
 
@@ -83,7 +84,8 @@ class LeaderProbe:
             while True:
                 if await self._is_served(url, _STATUS):
                     witnesses.add(url)
-                    if 2 * len(witnesses) > len(urls) or await self._is_served(url, _QUORUM_READ):
+                    has_quorum = is_majority(len(witnesses), len(urls))
+                    if has_quorum or await self._is_served(url, _QUORUM_READ):
                         return
                 await asyncio.sleep(_RETRY_SECONDS)
 

@@ -32,6 +32,7 @@ from pyetcd.ctl.v3.output import (
     show,
     show_json,
 )
+from pyetcd.protocol.majority import is_majority
 from pyetcd.protocol.messages import Message, maintenance
 from pyetcd.protocol.messages import cluster as membership
 from pyetcd.protocol.messages.cluster import Member, MemberListRequest, MemberListResponse
@@ -144,7 +145,7 @@ def add(settings: Settings, args: tuple[str, ...], peer_urls: str, learner: bool
         ]
         _show(settings, answer, lines)
         voters = [each for each in answer.members if not each.isLearner]
-        if 2 * len([each for each in voters if each.name]) <= len(voters):
+        if not is_majority(len([voter for voter in voters if voter.name]), len(voters)):
             click.echo("the cluster accepts no writes until the new member runs", err=True)
 
     with_cluster(settings, action)

@@ -9,6 +9,7 @@ from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.cluster import View
 from pyetcd.deployment.apply.monitor import SETTLE_SECONDS, Monitor
 from pyetcd.deployment.machines import PEER_PORT, Machine
+from pyetcd.protocol.majority import is_majority
 
 
 def add(monitor: Monitor, machine: Machine) -> None:
@@ -25,7 +26,7 @@ def remove(monitor: Monitor, machine: Machine) -> None:
     def call(view: View, admin: Admin) -> Awaitable[None]:
         member = existing(view, machine)
         staying = [voter for voter in view.voters if voter != member]
-        if sum(map(view.is_ready, staying)) <= len(staying) // 2:
+        if not is_majority(sum(map(view.is_ready, staying)), len(staying)):
             raise ClientError("too few of the other members are up")
         return admin.member_remove(member.id)
 

@@ -13,6 +13,7 @@ from pyetcd.deployment.apply.desired import Desired
 from pyetcd.deployment.apply.remote import Installed
 from pyetcd.deployment.authority import trusts
 from pyetcd.deployment.machines import PEER_PORT, Machine
+from pyetcd.protocol.majority import is_majority
 
 _DOWNTIME: Final = "pass --allow-downtime if you accept an outage"
 
@@ -168,7 +169,7 @@ def is_needed(machine: Machine, view: View) -> bool:
     """Return whether the cluster serves, but its other ready members are too few for a quorum."""
     member = view.member(machine)
     others = [voter for voter in view.voters if voter != member and view.is_ready(voter)]
-    return member in view.voters and len(others) <= len(view.voters) // 2
+    return member in view.voters and not is_majority(len(others), len(view.voters))
 
 
 def find_distrust(survey: Survey) -> str:
@@ -304,7 +305,7 @@ def _obstacle_to_restarts(survey: Survey, removals: list[Step]) -> str:
 
 
 def _obstacle(voters: int, down: list[Member]) -> str:
-    if voters - len(down) - 1 > voters // 2:
+    if is_majority(voters - len(down) - 1, voters):
         return ""
     if voters < 3:
         return "in a cluster of fewer than three members; add members"

@@ -27,6 +27,7 @@ from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.layout import SETTINGS
 from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.rotation import TRUSTING
+from pyetcd.protocol.majority import is_majority
 
 _NO_AUTHENTICATION: Final = (
     "Warning: authentication is disabled in the restored data, so every client certificate now has"
@@ -207,7 +208,7 @@ class Run:
 
     def _require_majority(self, usable: Container[Machine], consequence: str) -> None:
         machines = self._folder.machines
-        if 2 * sum(machine in usable for machine in machines) <= len(machines):
+        if not is_majority(sum(machine in usable for machine in machines), len(machines)):
             self._connections.require_all(consequence)
 
     def _check_links(self, survey: Survey, steps: list[Step]) -> None:

@@ -26,6 +26,7 @@ from pyetcd.member.bootstrap.founding import QUIET_SECONDS, Founding, Hooks
 from pyetcd.member.bootstrap.remote import Failure, Finding, Network, RemoteCluster, look, same_urls
 from pyetcd.member.bootstrap.without_data import Waiting, WithoutData
 from pyetcd.moved import logger_name
+from pyetcd.protocol.majority import is_majority
 from pyetcd.server.cluster.membership import Member, Membership, cluster_id
 from pyetcd.server.cluster.peer_pages import probe_seconds
 from pyetcd.server.commands import COMMAND_VERSION
@@ -313,7 +314,7 @@ class AutoStart:
         lost = [
             voter for voter in voters if voter.id == old.id or not empty.isdisjoint(voter.peer_urls)
         ]
-        if 2 * len(lost) < len(voters):
+        if is_majority(len(voters) - len(lost), len(voters)):
             return ""
         rest = [member.name for member in remote.members if member not in lost]
         return (

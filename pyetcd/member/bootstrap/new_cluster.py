@@ -17,6 +17,7 @@ from pyetcd.member.bootstrap.founding import BACKUP_SECONDS, Backups, describe_f
 from pyetcd.member.bootstrap.remote import Network, RemoteCluster, running_clusters, same_urls
 from pyetcd.member.bootstrap.without_data import Waiting
 from pyetcd.moved import logger_name
+from pyetcd.protocol.majority import is_majority
 from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.cluster.peer_pages import probe_seconds
 from pyetcd.server.startup.identity import BootstrapError, Identity
@@ -150,7 +151,7 @@ def _check_is_other(
     )
     voters = [listed for listed in remote.members if not listed.is_learner]
     running = [voter for voter in voters if not answered.isdisjoint(voter.peer_urls)]
-    if is_expected or 2 * len(running) > len(voters):
+    if is_expected or is_majority(len(running), len(voters)):
         raise BootstrapError(
             f"cluster ID mismatch: cluster {remote.cluster_id:x} runs at URLs of"
             f" --initial-cluster, and the flags describe the new cluster {cluster.id:x}; use the"

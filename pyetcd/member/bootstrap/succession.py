@@ -14,6 +14,7 @@ from typing import Final
 from pyetcd.base.system.files import flush_directory
 from pyetcd.config import Config
 from pyetcd.member.bootstrap.remote import Network, RemoteCluster, look, same_urls
+from pyetcd.protocol.majority import is_majority
 from pyetcd.server.cluster.membership import MAX_EXACT_ID, Member, Membership
 from pyetcd.server.startup.data_dir import CONFLICT
 from pyetcd.server.startup.identity import BootstrapError, Identity
@@ -72,7 +73,7 @@ async def find_rival(hello: Hello, own: Member, cluster: Membership, network: Ne
     ours = _peer_urls(cluster.in_order())
     outside = [voter for voter in running if ours.isdisjoint(voter.peer_urls)]
     our_voters = sum(not member.is_learner for member in cluster.in_order())
-    if 2 * len(running) <= len(voters) and len(outside) < max(our_voters, 1):
+    if not is_majority(len(running), len(voters)) and len(outside) < max(our_voters, 1):
         return ""
     return (
         f"cluster {hello.cluster_id:x} runs at {' '.join(sorted(_peer_urls(running)))} and expects"

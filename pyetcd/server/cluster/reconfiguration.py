@@ -9,6 +9,7 @@ import logging
 from collections.abc import Iterable, Mapping, Set
 
 from pyetcd.moved import logger_name
+from pyetcd.protocol.majority import is_majority
 from pyetcd.server.cluster.membership import (
     Member,
     NotEnoughStartedMembers,
@@ -72,13 +73,13 @@ def check_relay(
 
 
 def _require_started(started: int, voters: int, member_id: int) -> None:
-    if 2 * started <= voters:
+    if not is_majority(started, voters):
         _log_refusal("have started", started, voters, member_id)
         raise NotEnoughStartedMembers(member_id)
 
 
 def _require_connected(connected: int, voters: int, member_id: int) -> None:
-    if 2 * connected <= voters:
+    if not is_majority(connected, voters):
         _log_refusal("are connected", connected, voters, member_id)
         raise UnhealthyCluster(member_id)
 

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from pyetcd.protocol.majority import is_majority
 from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.interfaces import Peers, RaftNode
 
@@ -55,4 +56,4 @@ class Timeouts:
         if leader not in (0, own):
             return is_reached(leader)
         voters = self._node.core.configuration.voters
-        return 2 * sum(map(is_reached, voters)) > len(voters)
+        return is_majority(sum(map(is_reached, voters)), len(voters))

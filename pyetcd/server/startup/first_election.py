@@ -3,6 +3,7 @@
 import asyncio
 from typing import Final
 
+from pyetcd.protocol.majority import is_majority
 from pyetcd.server.interfaces import Peers, RaftNode
 
 # How often a member checks whether it can reach a quorum.
@@ -43,7 +44,7 @@ class FirstElection:
             voter for voter in voters if voter == self._member_id or self._peers.is_connected(voter)
         ]
         # Do not restart a campaign in progress: the votes may just be delayed by slow disks.
-        if 2 * len(connected) > len(voters) and leadership.role != "candidate":
+        if is_majority(len(connected), len(voters)) and leadership.role != "candidate":
             if self._checks >= connected.index(self._member_id) * CHECKS_APART:
                 self._node.campaign()
                 # Back off for a different time on each member, so that split votes do not repeat.

@@ -25,6 +25,7 @@ import msgpack
 
 from raft.codec import pack, unpack
 from raft.errors import CaptureFailed, RaftError
+from raft.membership import is_majority
 from raft.moved import logger_name
 from raft.server.application import Runner
 from raft.server.divergence.state_digest import ByteSum
@@ -205,7 +206,7 @@ class ConsistencyCheck:
         [(most, count)] = digests.most_common(1) or [(0, 0)]
         # Compare with `_own` rather than with this server's answer in the log, which a different
         # program may have written before a restart.
-        if 2 * count > voters and self._own.get(question, most) != most:
+        if is_majority(count, voters) and self._own.get(question, most) != most:
             raise StatesDiffer(
                 f"the state of this server after entry {question} differs from the majority's. "
                 f"{ADVICE}"

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Final, cast
 
 from raft.codec import pack, unpack
+from raft.membership import is_majority, majority_of
 from raft.types import Entry
 
 # The 16-byte key that marks a report. Commands have random keys, so none is mistaken for a report.
@@ -80,7 +81,7 @@ class Outcomes:
     def has_failed_before(self, command_index: int) -> bool:
         """Return whether the command had failed on a majority before this server started."""
         raised = self._recalled.get(command_index, set())
-        return 2 * len(raised.intersection(self.voters)) > len(self.voters)
+        return is_majority(len(raised.intersection(self.voters)), len(self.voters))
 
     def count(self, entry: Entry) -> None:
         """Count a report as soon as it is committed, even if earlier entries are not applied."""
@@ -110,7 +111,7 @@ class Outcomes:
         if self.has_failed_before(command_index):
             return True
         raised, applied = self._of(command_index)
-        majority = len(self.voters) // 2 + 1
+        majority = majority_of(len(self.voters))
         if len(raised.intersection(self.voters)) >= majority:
             return True
         if len(applied.intersection(self.voters)) > len(self.voters) - majority:

@@ -25,6 +25,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from raft.codec import pack, unpack
 from raft.errors import CaptureFailed
+from raft.membership import is_majority
 from raft.moved import logger_name
 from raft.server.divergence.consistency_check import (
     ADVICE,
@@ -266,7 +267,7 @@ class StateCheck:
                 key = (state.exact,) if state.are_exact(own.state) else (state.flat_sum, content)
                 groups.setdefault(key, []).append(answer)
         majority = max(groups.values(), key=len, default=[])
-        if 2 * len(majority) <= len(self.voters):
+        if not is_majority(len(majority), len(self.voters)):
             return
         if all(other.state.clearly_differs(own.state) for other in majority) and (
             self._stop_on_divergence

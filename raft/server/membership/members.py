@@ -30,6 +30,7 @@ from raft.membership import (
     ImpossibleChange,
     apply_change,
     decode_change,
+    is_majority,
 )
 from raft.moved import logger_name
 from raft.runtime.node import Node
@@ -222,7 +223,8 @@ class Members:
         silent = [
             other for other in left if other != own and not self.transport.is_connected(other)
         ]
-        if server_id in configuration.voters and 2 * len(silent) >= len(left):
+        keeps_quorum = is_majority(len(left) - len(silent), len(left))
+        if server_id in configuration.voters and not keeps_quorum:
             raise InvalidRequest(
                 f"without server {server_id}, there would be no quorum, because"
                 f" {', '.join(map(str, silent))} is not responding: remove or start that one first"

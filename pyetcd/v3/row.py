@@ -57,7 +57,7 @@ class Touches(Enum):
 
 
 class Effect(Enum):
-    """Whether a method changes anything. Clients can safely retry reads."""
+    """Whether a method changes anything. `client/idempotence.py` must list the reads."""
 
     READS = 1
     WRITES = 2

@@ -81,7 +81,7 @@ class Connection:
         if user:
             with suppress(PreconditionFailedError):  # Authentication is not enabled.
                 login = AuthenticateRequest(name=user, password=password or "")
-                self._call(login, AuthenticateResponse, idempotent=True)
+                self._call(login, AuthenticateResponse)
 
     def _prepare(self) -> None:
         """Create the state of a subclass, which then need not repeat the constructor."""

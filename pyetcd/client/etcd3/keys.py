@@ -109,7 +109,7 @@ class KeyMethods(Connection):
             sort_target=_choice("sort target", sort_target, _TARGETS),
         )
         _set_options(request, options)
-        return etcdrpc.RangeResponse(self._call(request, rpc.RangeResponse, idempotent=True))
+        return etcdrpc.RangeResponse(self._call(request, rpc.RangeResponse))
 
     def get_all(self, **options: Unpack[RangeOptions]) -> Iterator[Item]:
         """Iterate over the values and metadata of all keys."""
@@ -175,9 +175,8 @@ class KeyMethods(Connection):
         and metadata for a `get`, and a `ResponseOp` for any other.
         """
         request = Txn(compare, success, failure).build_message()
-        only_reads = all(part.request_range for part in (*request.success, *request.failure))
         is_empty = fill_if_empty(request)
-        response = etcdrpc.TxnResponse(self._call(request, rpc.TxnResponse, idempotent=only_reads))
+        response = etcdrpc.TxnResponse(self._call(request, rpc.TxnResponse))
         return response.succeeded, [
             [(kv.value, KVMetadata(kv, response.header)) for kv in result.response_range.kvs]
             if result.HasField("response_range")

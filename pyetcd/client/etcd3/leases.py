@@ -55,11 +55,11 @@ class LeaseMethods(Connection):
     def refresh_lease(self, lease_id: int) -> Iterator[etcdrpc.LeaseKeepAliveResponse]:
         """Renew a lease, and yield the response. Nothing is sent until the iteration starts."""
         request = rpc.LeaseKeepAliveRequest(operator.index(lease_id))
-        response = self._call(request, rpc.LeaseKeepAliveResponse, idempotent=True)
+        response = self._call(request, rpc.LeaseKeepAliveResponse)
         yield etcdrpc.LeaseKeepAliveResponse(response)
 
     def get_lease_info(self, lease_id: int) -> etcdrpc.LeaseTimeToLiveResponse:
         """Return the remaining time of a lease, and its keys."""
         request = lease.LeaseTimeToLiveRequest(operator.index(lease_id), keys=True)
-        response = self._call(request, lease.LeaseTimeToLiveResponse, idempotent=True)
+        response = self._call(request, lease.LeaseTimeToLiveResponse)
         return etcdrpc.LeaseTimeToLiveResponse(response)

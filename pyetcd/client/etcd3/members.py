@@ -115,7 +115,7 @@ class ClusterMethods(Connection):
 
     def hash(self) -> int:
         """Return a hash of one member's data."""
-        return self._call(maintenance.HashRequest(), maintenance.HashResponse, idempotent=True).hash
+        return self._call(maintenance.HashRequest(), maintenance.HashResponse).hash
 
     def snapshot(self, file_obj: _Writable) -> None:
         """Write a backup to a binary file, after verifying it in the temporary directory."""
@@ -143,6 +143,5 @@ class ClusterMethods(Connection):
 
     def _alarm(self, action: AlarmAction, member_id: int, kind: AlarmType) -> list[Alarm]:
         request = maintenance.AlarmRequest(action, operator.index(member_id), kind)
-        is_read = action == AlarmAction.GET
-        response = self._call(request, maintenance.AlarmResponse, idempotent=is_read)
+        response = self._call(request, maintenance.AlarmResponse)
         return [Alarm(alarm.alarm, alarm.memberID) for alarm in response.alarms]

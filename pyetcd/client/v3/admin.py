@@ -100,7 +100,7 @@ class Admin:
         self._gateway = gateway
 
     async def _read(self, request: Message, kind: type[M]) -> M:
-        return await self._gateway.call(request, kind, idempotent=True)
+        return await self._gateway.call(request, kind)
 
     async def _change(self, kind: type[Message], **fields: object) -> None:
         await self._gateway.call(checked(kind, **fields), _Ignored)
@@ -110,7 +110,7 @@ class Admin:
     async def status(self, endpoint: str = "") -> Status:
         """Return the status of the member at `endpoint`, or of any member that responds."""
         request, kind = maintenance.StatusRequest(), maintenance.StatusResponse
-        status = await self._gateway.call(request, kind, idempotent=True, endpoint=endpoint)
+        status = await self._gateway.call(request, kind, endpoint=endpoint)
         return Status(
             header_of(status).member_id,
             status.version,

@@ -195,7 +195,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         request = RangeRequest(encoded(key), serializable=bool(serializable))
         if revision != 0:
             request.revision = counted("revision", revision)
-        response = await self._gateway.call(request, RangeResponse, idempotent=True)
+        response = await self._gateway.call(request, RangeResponse)
         header_of(response)
         return kv_from(response.kvs[0]) if response.kvs else None
 
@@ -294,7 +294,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         """Return the number of keys that start with `prefix`, now or at a past `revision`."""
         request = Get(prefix, prefix=True, revision=revision, serializable=serializable)._request()
         request.count_only = True
-        return (await self._gateway.call(request, RangeResponse, idempotent=True)).count
+        return (await self._gateway.call(request, RangeResponse)).count
 
     async def put(
         self,

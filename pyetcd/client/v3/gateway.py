@@ -11,6 +11,7 @@ from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import NotEtcd, Refused, refusal, with_hint
 from pyetcd.client.forks import PerProcess
 from pyetcd.client.grpc.methods import rpc_of
+from pyetcd.client.idempotence import is_idempotent
 from pyetcd.client.messages import M, Messages, decode
 from pyetcd.client.request import JSON, Answer, EndpointRequest, json_object, reason_in
 from pyetcd.client.transport import NEEDS_LEADER
@@ -71,9 +72,9 @@ class GatewayClient:
     ) -> M:
         """Send a request to `endpoint`, or else to any, and return a response of the class `kind`.
 
-        `target` is the path of a method that only the gateway has. A request that is not
-        `idempotent` is never executed twice. Raises Refused if the request is rejected, Unavailable
-        if no member responds, and NotEtcd for an unrecognized response.
+        `target` is the path of a method that only the gateway has. A write is never executed
+        twice, unless the caller knows it to be `idempotent`. Raises Refused if the request is
+        rejected, Unavailable if no member responds, and NotEtcd for an unrecognized response.
         """
         request = _request(message, idempotent, timeout_seconds, target, prefers_leader=True)
         if is_background:
@@ -129,7 +130,7 @@ class GatewayClient:
 
     async def read(self, message: Message, kind: type[M]) -> M:
         """Send a read request, retrying until a member responds. Raises Refused if rejected."""
-        return await self.until_answered(lambda: self.call(message, kind, idempotent=True))
+        return await self.until_answered(lambda: self.call(message, kind))
 
     async def until_answered(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Call `attempt` until it no longer raises Unavailable, and return its result."""
@@ -187,7 +188,7 @@ class GatewayClient:
                 return
             login = checked(AuthenticateRequest, name=credentials[0], password=credentials[1])
             # etcd 3.7 rejects even a login if it carries an invalid token.
-            answer = await self._endpoints.send(_request(login, True)._replace(is_anonymous=True))
+            answer = await self._endpoints.send(_request(login)._replace(is_anonymous=True))
             if answer.status != 200 and reason_in(answer) == _AUTH_NOT_ENABLED:
                 # Drop the old token, which the server would now reject.
                 self._endpoints.authorization = ""
@@ -206,7 +207,7 @@ def checked(kind: type[M], **fields: object) -> M:
 
 def _request(
     message: Message,
-    idempotent: bool,
+    idempotent: bool = False,
     timeout_seconds: float = 0,
     target: str = "",
     *,
@@ -221,7 +222,7 @@ def _request(
         target,
         content_type=JSON,
         secret=hasattr(message, "password"),
-        idempotent=idempotent,
+        idempotent=idempotent or is_idempotent(message),
         timeout_seconds=timeout_seconds,
         prefers_leader=prefers_leader,
         message=message,

@@ -11,7 +11,6 @@ from pyetcd.client.v3.wire import (
     Get,
     KeyValue,
     Listing,
-    Operation,
     Txn,
     TxnResult,
     counted,
@@ -26,7 +25,7 @@ DEFAULT_PAGE_SIZE: Final = 1000
 
 
 async def read(gateway: GatewayClient, get: Get) -> Listing:
-    response = await gateway.call(get._request(), rpc.RangeResponse, idempotent=True)
+    response = await gateway.call(get._request(), rpc.RangeResponse)
     # Convert a long list in steps, so that watches and renewals continue.
     kvs: list[KeyValue] = []
     for start in range(0, len(response.kvs), DEFAULT_PAGE_SIZE):
@@ -40,7 +39,6 @@ async def execute(gateway: GatewayClient, txn: Txn, *, idempotent: bool = False)
     """Execute a transaction. It is only retried if it is read-only or `idempotent`."""
     request = txn._request()
     is_empty = fill_if_empty(request)
-    idempotent = idempotent or _only_reads(txn)
     response = await gateway.call(request, rpc.TxnResponse, idempotent=idempotent)
     if is_empty:
         response.responses = []
@@ -60,12 +58,6 @@ def fill_if_empty(request: rpc.TxnRequest) -> bool:
     else:
         request.failure = [rpc.RequestOp(request_txn=rpc.TxnRequest())]  # etcd logs this one.
     return True
-
-
-def _only_reads(operation: Operation) -> bool:
-    if isinstance(operation, Txn):
-        return all(map(_only_reads, (*operation.then, *operation.otherwise)))
-    return isinstance(operation, Get)
 
 
 class Scan(AsyncIterator[KeyValue]):

@@ -166,7 +166,6 @@ async def keep_alive(
     response = await gateway.call(
         LeaseKeepAliveRequest(lease_id),
         LeaseKeepAliveResponse,
-        idempotent=True,
         endpoint=endpoint,
         timeout_seconds=timeout_seconds,
         is_background=is_background,

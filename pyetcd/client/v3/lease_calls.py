@@ -62,7 +62,7 @@ class LeaseCalls:
     ) -> LeaseStatus | None:
         """Return the remaining time of a lease, or None if it has expired or was revoked."""
         request = leases.LeaseTimeToLiveRequest(id_of(lease), bool(with_keys))
-        status = await self._gateway.call(request, leases.LeaseTimeToLiveResponse, idempotent=True)
+        status = await self._gateway.call(request, leases.LeaseTimeToLiveResponse)
         if status.TTL < 0:
             return None
         keys = tuple(sorted(map(decoded, status.keys)))
@@ -71,5 +71,5 @@ class LeaseCalls:
     async def lease_list(self) -> tuple[int, ...]:
         """Return the IDs of all leases in the cluster."""
         request = leases.LeaseLeasesRequest()
-        response = await self._gateway.call(request, LeaseLeasesResponse, idempotent=True)
+        response = await self._gateway.call(request, LeaseLeasesResponse)
         return tuple(lease.ID for lease in response.leases)

@@ -21,7 +21,7 @@ class Mirror:
 
     async def __aenter__(self) -> Self:
         """Read all keys and start watching them. Raises Refused or Unavailable on failure."""
-        self._load(await self._gateway.call(self._request, RangeResponse, idempotent=True))
+        self._load(await self._gateway.call(self._request, RangeResponse))
         await self._watch.open()
         return self
 

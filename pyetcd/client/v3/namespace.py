@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Iterator
 from typing import Any, cast
 
 from pyetcd.client.errors import Attempt, Refused, Unavailable
+from pyetcd.client.idempotence import is_idempotent
 from pyetcd.client.messages import M, Messages
 from pyetcd.client.v3.background import Background
 from pyetcd.client.v3.gateway import GatewayClient, T
@@ -100,7 +101,8 @@ class Limited(Namespace):
         # A renewal has a timeout of its own, and a late response to it still counts.
         if options.get("timeout_seconds") or asyncio.current_task() is None:
             return await call
-        return await self._limit(call, options.get("endpoint"), not options.get("idempotent"))
+        is_write = not (options.get("idempotent") or is_idempotent(message))
+        return await self._limit(call, options.get("endpoint"), is_write)
 
     async def watch(self, request: WatchCreateRequest) -> Messages[WatchResponse]:
         return await self._limit(self._outer.watch(request), None, False)

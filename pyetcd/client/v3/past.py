@@ -89,7 +89,7 @@ class Past:
         """
         request = history.MomentRequest(int(moment.timestamp()))
         response = await self._gateway.call(
-            request, history.MomentResponse, idempotent=True, target="/v3/history/moment"
+            request, history.MomentResponse, target="/v3/history/moment"
         )
         if not response.revision:
             since = _time_of(response.first_time)
@@ -130,9 +130,7 @@ async def read_changes(
     found: list[history.HistoryEvent] = []
     while True:
         request.limit = limit and limit - len(found)
-        page = await gateway.call(
-            request, history.ChangesResponse, idempotent=True, target="/v3/history/changes"
-        )
+        page = await gateway.call(request, history.ChangesResponse, target="/v3/history/changes")
         found += page.events
         if not page.more or len(found) == limit:
             return found

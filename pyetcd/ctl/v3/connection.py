@@ -18,6 +18,7 @@ from pyetcd.client.errors import (
     has_hint,
 )
 from pyetcd.client.exchange import BlockingTransport, complete
+from pyetcd.client.idempotence import is_idempotent
 from pyetcd.client.messages import Messages
 from pyetcd.client.request import EndpointRequest, path_hint
 from pyetcd.client.transport import Transport
@@ -118,16 +119,12 @@ class ClusterClient:
 
         If several RPC methods accept this request type, `method` names the one to call.
         """
-        path, _, is_read = route_of(request, method)
-        options: dict[str, Any] = {
-            "idempotent": is_read,
-            "timeout_seconds": timeout_seconds,
-            "target": path,
-        }
+        path = route_of(request, method).path
+        options: dict[str, Any] = {"timeout_seconds": timeout_seconds, "target": path}
         try:
             return await self.connected(partial(self.gateway.call, request, answer, **options))
         except TimeoutError as error:
-            if not is_read:
+            if not is_idempotent(request):
                 error.add_note("the write may have been applied")
             raise
 

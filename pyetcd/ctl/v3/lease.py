@@ -159,7 +159,6 @@ async def _keep_renewing(cluster: ClusterClient, lease_id: int, asked_at: float,
         message = await cluster.gateway.call(
             LeaseKeepAliveRequest(lease_id),
             LeaseKeepAliveResponse,
-            idempotent=True,
             endpoint=endpoint,
             timeout_seconds=timeout_seconds,
         )

@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from pyetcd.client.grpc.methods import COMMON
-from pyetcd.protocol.messages import Message, rpc
+from pyetcd.protocol.messages import Message
 
 
 class Route(NamedTuple):
@@ -11,8 +11,6 @@ class Route(NamedTuple):
 
     path: str
     response: type[Message]
-    # Whether the request only reads, in which case the client can safely retry it.
-    only_reads: bool
 
 
 def route_of(request: Message, name: str = "") -> Route:
@@ -22,11 +20,11 @@ def route_of(request: Message, name: str = "") -> Route:
     """
     # For get, put and del, importing the method table would slow startup by several percent.
     if not name and (common := COMMON.get(type(request))):
-        return Route(common.target, common.response, isinstance(request, rpc.RangeRequest))
+        return Route(common.target, common.response)
     from pyetcd.v3.methods import METHODS
 
     for row in [METHODS[name]] if name else METHODS.values():
         method = row.method
         if method.request is type(request) and not method.server_streams:
-            return Route(method.http_paths[0], method.response, row.only_reads(request))
+            return Route(method.http_paths[0], method.response)
     raise LookupError(f"no row in pyetcd/v3/methods.py takes a {type(request).__name__}")

@@ -156,7 +156,7 @@ class Cluster:
 
         async def ask(endpoints: Endpoints) -> Probe:
             gateway = GatewayClient(endpoints)
-            status = await gateway.call(StatusRequest(), StatusResponse, idempotent=True)
+            status = await gateway.call(StatusRequest(), StatusResponse)
             header, readyz = header_of(status), EndpointRequest("GET", "/readyz")
             probe = Probe(url, header.member_id, header.cluster_id, status.leader, is_ready=False)
             with suppress(ClientError):

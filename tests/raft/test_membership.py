@@ -1,6 +1,6 @@
 """Configuration changes: their results, the rejected ones, and overlapping quorums."""
 
-from itertools import combinations
+from itertools import combinations, product
 
 import msgpack
 import pytest
@@ -19,6 +19,7 @@ from raft.membership import (
     check,
     decode_change,
     encode_change,
+    find_fault,
 )
 from raft.types import Configuration
 
@@ -183,3 +184,14 @@ def test_random_changes_keep_invariants_and_overlapping_quorums(
         if before.voters:
             assert_quorums_overlap(before, configuration)
             assert bool(configuration.voters_outgoing) == (len(change.changes) > 1)
+
+
+def test_every_pair_of_changes_survives_encoding() -> None:
+    single = product((ADD_VOTER, ADD_LEARNER, REMOVE), (1, 2**64 - 1))
+    for pair in product(single, repeat=2):
+        assert decode_change(encode_change(make_change(*pair))) == make_change(*pair)
+
+
+def test_invalid_id_is_found_at_any_position_of_a_configuration() -> None:
+    for field, ids in product(Configuration._fields, [(0, 5), (5, 2**64), (5, 5), (6, 5)]):
+        assert "out of order or range" in find_fault(THREE._replace(**{field: ids}))

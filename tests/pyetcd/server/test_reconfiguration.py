@@ -1,92 +1,88 @@
 """`-strict-reconfig-check` refuses the changes that etcd 3.6 refuses."""
 
+from itertools import combinations_with_replacement
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
+from pyetcd.config import parse
 from pyetcd.server.cluster.membership import (
+    LastMember,
     Member,
-    MembershipError,
     NotEnoughStartedMembers,
     RelayNeeded,
     UnhealthyCluster,
 )
-from pyetcd.server.cluster.reconfiguration import check_change, check_relay
+from pyetcd.server.cluster.reconfiguration import check_relay
 from pyetcd.server.commands import (
-    AddLearner,
     AddMember,
     MemberChange,
     PromoteMember,
     RemoveMember,
     ReplaceMember,
 )
+from pyetcd.server.member_changes import MemberChanges
 
+CONFIG = parse([], {})
 URLS = ("http://new:1",)
 ADD = AddMember(99, "", URLS)
-ADD_LEARNER = AddLearner(99, URLS, 1)
-# The learner
-PROMOTE = PromoteMember(50)
-REMOVE_LEARNER = RemoveMember(50)
-# Member 1 is asked, and always runs.
-REMOVE_FIRST = RemoveMember(1)
+# A voter is up, is down after it has run, or has never started.
+STATES = ("up", "down", "new", "learner up", "learner down")
 
 
-def refusal(
-    change: MemberChange, *, running: int, down: int = 0, waiting: int = 0
-) -> type[MembershipError] | None:
-    """Return the refusal of a change by a cluster with a learner.
-
-    Its voting members run, are down after they have run, or wait for their first start.
-    """
-    names = ["up"] * running + ["down"] * down + [""] * waiting
-    members = [Member(number, name, URLS) for number, name in enumerate(names, 1)]
-    members.append(Member(50, "learner", URLS, is_learner=True))
-    try:
-        check_change(change, members, {*range(1, running + 1), 50})
-    except MembershipError as error:
-        return type(error)
-    return None
-
-
-@pytest.mark.parametrize(
-    ("running", "waiting", "is_allowed"),
-    [(1, 0, True), (1, 1, False), (2, 0, True), (2, 1, False), (3, 1, True), (3, 2, False)],
-)
-def test_adding_a_member_requires_a_quorum_of_started_members(
-    running: int, waiting: int, is_allowed: bool
-) -> None:
-    """The new member does not count as started."""
-    expected = None if is_allowed else NotEnoughStartedMembers
-    assert refusal(ADD, running=running, waiting=waiting) is expected
+def refusal(states: dict[int, str], method: str, *arguments, **options) -> type | None:
+    """Ask member 1 for a change, and return the class of its refusal."""
+    members = {
+        number: Member(number, "" if state == "new" else "m", URLS, is_learner="learner" in state)
+        for number, state in states.items()
+    }
+    cluster = SimpleNamespace(members=members, in_order=members.values, removed=())
+    transport = SimpleNamespace(
+        peer_ids=[*states][1:],
+        active_since=lambda peer: 0.0 if "up" in states[peer] else None,
+        is_connected=lambda peer: "up" in states[peer],
+        relay_to=lambda _: 0,
+        relay_from=lambda _: 0,
+    )
+    applier = SimpleNamespace(cluster=cluster, raft_index=1)
+    pending = SimpleNamespace(propose_change=lambda change, done, client: done(None))
+    changes = MemberChanges(1, CONFIG, applier, pending, transport, int, lambda *_: True)
+    results = []
+    getattr(changes, method)(*arguments, results.append, **options)
+    (result,) = results
+    return None if result is None else type(result)
 
 
-def test_promoted_learner_counts_as_started() -> None:
-    assert refusal(PROMOTE, running=1, waiting=1) is None
-    assert refusal(PROMOTE, running=1, waiting=2) is NotEnoughStartedMembers
+def too_few_started(voters: list[str]) -> type | None:
+    started = voters.count("up") + voters.count("down")
+    return None if started > voters.count("new") else NotEnoughStartedMembers
 
 
-@pytest.mark.parametrize("change", [ADD, ADD_LEARNER])
-def test_no_member_is_added_while_one_of_three_is_down(change: MemberChange) -> None:
-    """Three of four would be a majority, but the new member does not run yet."""
-    assert refusal(change, running=2, down=1) is UnhealthyCluster
-    assert refusal(change, running=3) is None
-    assert refusal(change, running=4, down=1) is None
+def too_few_up(voters: list[str]) -> type | None:
+    absent = voters.count("down") + voters.count("new")
+    return None if voters.count("up") > absent else UnhealthyCluster
 
 
-def test_running_member_is_removed_only_if_the_others_keep_a_quorum() -> None:
-    assert refusal(REMOVE_FIRST, running=3) is None
-    assert refusal(REMOVE_FIRST, running=2, down=1) is UnhealthyCluster
-    assert refusal(REMOVE_FIRST, running=1, waiting=1) is NotEnoughStartedMembers
-    assert refusal(REMOVE_FIRST, running=1) is NotEnoughStartedMembers
-
-
-def test_member_that_is_lost_can_be_removed() -> None:
-    assert refusal(RemoveMember(3), running=2, down=1) is None
-    assert refusal(RemoveMember(2), running=1, waiting=1) is None
-
-
-def test_learner_can_be_removed_while_voters_are_down() -> None:
-    assert refusal(REMOVE_LEARNER, running=1, down=2) is None
+@pytest.mark.slow
+@pytest.mark.parametrize("peers", range(7))
+def test_change_is_refused_unless_the_resulting_voters_have_a_quorum(peers: int) -> None:
+    for others in combinations_with_replacement(STATES, peers):
+        states = dict(enumerate(("up", *others), start=1))
+        voters = [state for state in states.values() if "learner" not in state]
+        # A single member can always grow, because that is how a cluster is rebuilt.
+        grown = [*voters, "new"] if len(voters) > 1 else voters
+        assert refusal(states, "add", URLS) is (too_few_started(grown) or too_few_up(grown))
+        assert refusal(states, "add", URLS, is_learner=True) is too_few_up(grown)
+        for state, number in {state: number for number, state in states.items()}.items():
+            rest, expected = [*voters], None
+            if "learner" in state:
+                assert refusal(states, "promote", number) is too_few_started([*voters, "up"])
+            else:
+                rest.remove(state)
+                expected = too_few_started(rest) or (too_few_up(rest) if state == "up" else None)
+            assert refusal(states, "remove", number) is (expected if rest else LastMember)
+            assert refusal(states, "replace", ReplaceMember(99, number, 1)) is expected
 
 
 @pytest.mark.parametrize("is_learner", [False, True])

@@ -19,6 +19,11 @@ from raft.transport.addresses import close_ports
 
 def handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> dict[str, object]:
     """Perform a handshake in memory; return the server's certificate. Raises SSLError."""
+    return dict(shake_hands(server, client)[0].getpeercert() or {})
+
+
+def shake_hands(server: ssl.SSLContext, client: ssl.SSLContext) -> list[ssl.SSLObject]:
+    """Like `handshake`, but return the client's and the server's end of the connection."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
         client.wrap_bio(to_client, to_server, server_hostname="127.0.0.1"),
@@ -36,7 +41,7 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> dict[str, objec
             end.read(1)
         except ssl.SSLWantReadError:
             pass
-    return dict(ends[0].getpeercert() or {})
+    return ends
 
 
 def server_of(certificates: Certificates) -> ssl.SSLContext:
@@ -72,6 +77,7 @@ def crl(
     for path in revoked:
         entry = x509.RevokedCertificateBuilder(read_certificate(path).serial_number, date)
         if entry_extension is not None and path == revoked[0]:
+            entry = entry.add_extension(x509.InvalidityDate(date), critical=False)
             entry = entry.add_extension(entry_extension, critical)
         builder = builder.add_revoked_certificate(entry.build())
     signed = builder.sign(ec.generate_private_key(ec.SECP256R1()), hashes.SHA256())

@@ -28,3 +28,12 @@ def test_chain_is_trusted_as_long_as_it_leads_to_a_trusted_key() -> None:
     sibling = encoded(root.create_child_ca())
     for other_key in (sibling, encoded(middle, signer=other), encoded(root, signer=other)):
         assert not Authorities([other_key]).trust(issuers)
+
+
+def test_any_ca_of_the_file_can_vouch_for_any_issuer_of_the_chain() -> None:
+    roots = trustme.CA(), trustme.CA()
+    authorities = Authorities(map(encoded, roots))
+    assert len({*authorities.subjects().values()}) == 2
+    for root in roots:
+        upper = root.create_child_ca()
+        assert authorities.trust((encoded(upper.create_child_ca()), encoded(upper)))

@@ -1,11 +1,12 @@
 """Tests of certificate names and rejection logging; `test_tls.py` tests them in handshakes."""
 
 import ssl
+from itertools import product
 from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.base.certificates.checks import common_name_in, is_valid_for
+from pyetcd.base.certificates.checks import Chain, Checks, common_name_in, is_valid_for
 from pyetcd.base.certificates.connections import REPEAT_SECONDS, CheckedContext, Connections
 
 CERTIFICATE = {
@@ -73,3 +74,12 @@ def test_flood_of_distinct_rejections_does_not_flood_the_log(
     for host in range(200):
         context.log_refusal(error, f"10.0.0.{host}:5")
     assert 1 < len(caplog.records) < 100
+
+
+def test_certificate_needs_any_allowed_name_and_any_allowed_host_and_no_weakness() -> None:
+    lists = [frozenset(), frozenset("a"), frozenset("ab")]
+    for names, hosts, name, host, weakness in product(lists, lists, "abc", "abc", ("", "weak")):
+        certificate = {"subject": [[("commonName", name)]], "subjectAltName": [("DNS", host)]}
+        is_allowed = name in (names or name) and host in (hosts or host) and not weakness
+        refusal = Checks(names, hosts).refusal(certificate, Chain(frozenset(), (), weakness))
+        assert (not refusal) == is_allowed

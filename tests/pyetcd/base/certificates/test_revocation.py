@@ -5,6 +5,7 @@ import logging
 import os
 import ssl
 import time
+from itertools import product
 from pathlib import Path
 from random import Random
 
@@ -14,6 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.base.certificates.files import TlsFiles
+from pyetcd.base.certificates.revocation import Revocations
 from pyetcd.base.certificates.tls import Certificates
 from pyetcd.client.v2 import tls_context
 from pyetcd.monitoring.certificates import certificate_metrics
@@ -333,3 +335,48 @@ def test_crl_and_certificate_do_not_hold_each_other_up(port: Port) -> None:
     install(port.files.key_file, b"")
     port.change(crl(port.lost, port.good, day=6, issuer=port.issuer))
     assert port.rejected() == {"lost", "good"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", PARTIAL)
+def test_newer_partial_list_lifts_nothing(port: Port, kind: str) -> None:
+    port.change(crl(port.good, day=6, number=6, issuer=port.issuer, **PARTIAL[kind]))
+    assert port.rejected() == {"lost", "good"}
+
+
+@pytest.mark.slow
+def test_revocation_outlasts_its_list_while_any_ca_behind_it_is_in_use(port: Port) -> None:
+    """The list's signer revokes for another CA. If the port knows neither, any CA may be theirs."""
+    names = signer, owner, *roots = ["CN=signer", "CN=owner", "CN=a", "CN=b"]
+    name_of = x509.Name.from_rfc4514_string
+    extension = x509.CertificateIssuer([x509.DirectoryName(name_of(owner))])
+    content = crl(port.lost, issuer=name_of(signer), entry_extension=extension)
+    for known, remaining in product([[], [signer], [owner]], [*names, "CN=new"]):
+        saved = port.path.with_name(f"{known} {remaining}")
+        for listed, cas in ((content, roots + known), (crl(), [remaining])):
+            install(port.path, listed)
+            revocations = Revocations("--crl", str(port.path), saved)
+            revocations.load(cas)
+            revocations.save()
+            revocations.stop()
+        assert bool(revocations.serials) == (remaining in ([signer, owner] if known else names))
+
+
+@pytest.mark.slow
+def test_revocation_that_release_1_5_saved_holds_until_a_newer_list_lifts_it(port: Port) -> None:
+    serial = f"{read_certificate(port.lost).serial_number:x}"
+    entry = {"issuer": port.issuer.rfc4514_string(), "version": [1, 1], "serials": [serial]}
+    port.path.with_name("revoked-clients.json").write_text(json.dumps([entry]))
+    port.path.unlink()
+    port.certificates = Certificates(port.files, port.path.parent)
+    assert port.rejected() == {"lost"}
+    port.change(crl(issuer=port.issuer))
+    assert port.rejected() == set()
+
+
+@pytest.mark.slow
+def test_list_may_follow_a_certificate_and_name_its_signer_without_a_key(port: Port) -> None:
+    signer = x509.AuthorityKeyIdentifier(None, [x509.DirectoryName(port.issuer)], 1)
+    listed = crl(port.good, day=6, issuer=port.issuer, extension=signer)
+    port.change(Path(port.ca.path).read_bytes() + listed)
+    assert port.rejected() == {"good"}

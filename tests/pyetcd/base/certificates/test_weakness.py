@@ -2,12 +2,15 @@
 
 import ssl
 import subprocess
+from itertools import product
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from pyetcd.base.certificates.tls import Certificates
-from pyetcd.base.certificates.weakness import Weakness, weaknesses_of
+from pyetcd.base.certificates.weakness import Weakness, weakness_in, weaknesses_of
 from pyetcd.config import parse
 from tests.pyetcd.base.certificates.helpers import handshake, read_certificate, server_of
 
@@ -129,3 +132,25 @@ def test_replacing_the_weak_certificate_ends_the_tolerance(folder: Path) -> None
     use("strong")
     checking.renew()
     assert not connects(checking, weak)
+
+
+def test_weakness_is_found_at_any_position_of_a_chain(folder: Path) -> None:
+    weaknesses = {
+        "ca": set(),
+        "strong": set(),
+        "rsa1024": {Weakness.SHORT_KEY},
+        "rsa512": {Weakness.BROKEN_KEY},
+        "sha1": {Weakness.SHORT_KEY, Weakness.SHA1},
+        "md5": {Weakness.SHORT_KEY, Weakness.MD5},
+    }
+    for *names, refused in product(weaknesses, weaknesses, Weakness):
+        chain = [ssl.PEM_cert_to_DER_cert((folder / f"{name}.pem").read_text()) for name in names]
+        is_weak = any(refused in weaknesses[name] for name in names)
+        assert bool(weakness_in(chain, frozenset([refused]))) == is_weak, (names, refused)
+
+
+def test_signature_without_a_separate_hash_is_strong(folder: Path) -> None:
+    model, key = read_certificate(f"{folder}/strong.pem"), ed25519.Ed25519PrivateKey.generate()
+    period = model.not_valid_before_utc, model.not_valid_after_utc
+    builder = x509.CertificateBuilder(model.issuer, model.subject, key.public_key(), 1, *period)
+    assert not weaknesses_of([builder.sign(key, None)])

@@ -6,7 +6,7 @@ import threading
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
-from itertools import count
+from itertools import count, product
 from random import Random
 
 import pytest
@@ -27,6 +27,7 @@ from pyetcd.client import (
 from pyetcd.testing import Cluster, Server
 from tests.pyetcd.client.v3.relay import Relay
 from tests.pyetcd.client.v3.servers import ROUTES, SERVERS
+from tests.pyetcd.other_writes import OLD, SEQUENCES, write_all
 
 pytestmark = pytest.mark.slow
 
@@ -59,27 +60,28 @@ def test_function_sees_its_own_writes_and_others_see_them_together(client: Clien
     assert client.get_prefix("").kvs == (KeyValue("new", b"1", *[revision + 1] * 2, 1, lease),)
 
 
-@pytest.mark.parametrize(("before", "after"), [(b"1", b"2"), (None, b"2"), (b"1", None)])
-def test_conflicting_write_retries_the_function(
-    client: Client, before: bytes | None, after: bytes | None
+@pytest.mark.parametrize(("key", "output"), [("a", "a"), ("b", "copy")])
+def test_function_runs_again_exactly_if_a_key_that_it_read_has_changed(
+    client: Client, key: str, output: str
 ) -> None:
-    def store(value: bytes | None) -> object:
-        return client.delete("k") if value is None else client.put("k", value)
+    def check(writes: tuple[bytes | None, ...]) -> None:
+        seen, actual = [], []
 
-    seen: list[bytes | None] = []
+        def copy(stm: Stm) -> None:
+            seen.append([stm.get("a"), stm.get("b")])
+            if len(seen) == 1:
+                write_all(client, key, *writes)
+                actual.extend(map(client.get, "ab"))
+            client.put("unrelated", "")
+            stm.put(output, f"attempt {len(seen)}")
 
-    def copy(stm: Stm) -> None:
-        kv = stm.get("k")
-        seen.append(None if kv is None else kv.value)
-        if len(seen) == 1:
-            store(after)
-        client.put("unrelated", "")
-        stm.put("copy", repr(seen[-1]))
+        client.stm(copy, wait_seconds=60)
+        assert seen[1:] == ([] if seen[0] == actual else [actual]), writes
+        assert client.get_value(output) == b"attempt %d" % len(seen)
 
-    store(before)
-    client.stm(copy, wait_seconds=60)
-    assert seen == [before, after]
-    assert client.get_value("copy") == repr(after).encode()
+    for initial, writes in product((OLD, None), SEQUENCES):
+        write_all(client, key, None, initial)
+        check(writes)
 
 
 def test_reads_see_one_revision_in_every_attempt(client: Client) -> None:

@@ -1,188 +1,46 @@
 """The permissions that requests need."""
 
+from itertools import combinations, product
 from random import Random
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from pyetcd.protocol.messages import Message
-from pyetcd.protocol.messages.auth_service import (
-    AuthRoleGetRequest,
-    AuthUserGetRequest,
-    AuthUserListRequest,
-)
-from pyetcd.protocol.messages.cluster import MemberAddRequest, MemberListRequest
-from pyetcd.protocol.messages.lease import (
-    LeaseGrantRequest,
-    LeaseLeasesRequest,
-    LeaseRevokeRequest,
-    LeaseTimeToLiveRequest,
-)
-from pyetcd.protocol.messages.maintenance import (
-    AlarmAction,
-    AlarmRequest,
-    DefragmentRequest,
-    SnapshotRequest,
-    StatusRequest,
-)
 from pyetcd.protocol.messages.rpc import (
-    CompactionRequest,
-    Compare,
-    DeleteRangeRequest,
-    LeaseKeepAliveRequest,
     PutRequest,
-    RangeRequest,
-    RequestOp,
-    TxnRequest,
-    WatchCreateRequest,
 )
 from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRange, KeyRanges, may_put
-from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.store.leases import Lease, Leases
 
-KEYS = [bytes((first, *rest)) for first in b"\0ab" for rest in ((), b"\0", b"a", b"b")]
+BOUNDS = [b"a", b"a\0", b"b", b"c"]
+# Each bound, and a key in each gap between them
+KEYS = [b"0", b"a", b"a\0", b"aa", b"b", b"ba", b"c", b"ca"]
+RANGES = [*combinations(BOUNDS, 2), *product(BOUNDS, (b"", b"\0"))]
 
 
-def keys_in(key: bytes, range_end: bytes) -> set[bytes]:
-    """Return those of `KEYS` that a request with this range selects."""
-    if not range_end:
-        return {key}
+def keys_in(*ranges: KeyRange) -> set[bytes]:
     return {
-        candidate
-        for candidate in KEYS
-        if key <= candidate and (range_end == b"\0" or candidate < range_end)
+        key
+        for start, end in ranges
+        for key in KEYS
+        if key == start or (start < key and (end == b"\0" or key < end))
     }
-
-
-_keys = st.sampled_from(KEYS)
-_ranges = st.tuples(_keys, st.sampled_from([b"", *KEYS])).filter(
-    lambda bounds: bounds[1] in (b"", b"\0") or bounds[0] < bounds[1]
-)
 
 
 @pytest.mark.slow
 @pytest.mark.every_build
-@given(st.lists(_ranges, max_size=5), _ranges)
-def test_set_contains_a_range_if_it_contains_all_its_keys(
-    granted: list[KeyRange], requested: KeyRange
-) -> None:
-    is_contained = KeyRanges(granted).contain(*requested)
-    permitted = set().union(*(keys_in(*bounds) for bounds in granted))
-    if is_contained:
-        assert keys_in(*requested) <= permitted
-    elif not requested[1]:
-        assert requested[0] not in permitted
-
-
-def test_adjacent_ranges_are_merged() -> None:
-    ranges = KeyRanges([(b"c", b"e"), (b"a", b"c"), (b"e", b""), (b"x", b"")])
-    assert ranges.contain(b"a", b"e\0")
-    assert not ranges.contain(b"a", b"f")
-    assert not ranges.contain(b"a", b"\0")
-    assert not ranges.contain(b"x", b"y")
-    assert KeyRanges([(b"m", b"\0"), (b"n", b"o")]).contain(b"n", b"\0")
-
-
-# ---------------------------------------------------------------------------------- requests
-
-LEASES = Leases()
-for lease_id, key in ((1, b"w"), (2, b"secret")):
-    LEASES.add(Lease(lease_id, 60, 0))
-    LEASES.attach(key, lease_id)
-
-
-def is_permitted(request: Message, *, is_root: bool = False) -> bool:
-    """Tell whether a user may send a request who can read `r` and `rw`, and write `w` and `rw`."""
-    readable = KeyRanges([(b"r", b""), (b"rw", b"")])
-    writable = KeyRanges([(b"w", b""), (b"rw", b"")])
-    access = Access("alice", ("own",), is_root=is_root, readable=readable, writable=writable)
-    try:
-        access.check(BY_REQUEST[type(request)].permission, request, LEASES)
-    except V3Error:
-        return False
-    return True
-
-
-def txn(success: RequestOp | None = None, compare: Compare | None = None) -> TxnRequest:
-    """Return a transaction that contains another one."""
-    inner = TxnRequest(
-        [] if compare is None else [compare], failure=[] if success is None else [success]
-    )
-    return TxnRequest(success=[RequestOp(request_txn=inner)])
-
-
-@pytest.mark.parametrize(
-    "request_",
-    [
-        RangeRequest(b"r"),
-        WatchCreateRequest(b"r"),
-        PutRequest(b"w"),
-        PutRequest(b"rw", prev_kv=True),
-        PutRequest(b"w", lease=1),
-        PutRequest(b"w", lease=3),
-        DeleteRangeRequest(b"w"),
-        DeleteRangeRequest(b"rw", prev_kv=True),
-        txn(RequestOp(request_put=PutRequest(b"w")), Compare(key=b"r")),
-        txn(RequestOp(request_range=RangeRequest(b"r"))),
-        txn(RequestOp(request_delete_range=DeleteRangeRequest(b"w"))),
-        LeaseGrantRequest(60),
-        LeaseRevokeRequest(1),
-        LeaseRevokeRequest(3),
-        LeaseKeepAliveRequest(1),
-        LeaseTimeToLiveRequest(2),
-        MemberListRequest(),
-        StatusRequest(),
-        AlarmRequest(),
-        AuthUserGetRequest("alice"),
-        AuthRoleGetRequest("own"),
-    ],
-    ids=repr,
-)
-def test_user_may_send_request(request_: Message) -> None:
-    assert is_permitted(request_)
-
-
-@pytest.mark.parametrize(
-    "request_",
-    [
-        RangeRequest(b"w"),
-        RangeRequest(b"r", b"s"),
-        WatchCreateRequest(b"w"),
-        WatchCreateRequest(b"r", b"\0"),
-        WatchCreateRequest(),
-        PutRequest(b"r"),
-        PutRequest(b"w", prev_kv=True),
-        PutRequest(b"w", lease=2),
-        DeleteRangeRequest(b"r"),
-        DeleteRangeRequest(b"w", b"\0"),
-        DeleteRangeRequest(b"w", prev_kv=True),
-        txn(RequestOp(request_put=PutRequest(b"r"))),
-        txn(RequestOp(request_put=PutRequest(b"w", prev_kv=True))),
-        txn(RequestOp(request_put=PutRequest(b"w", lease=2))),
-        txn(RequestOp(request_range=RangeRequest(b"w"))),
-        txn(RequestOp(request_delete_range=DeleteRangeRequest(b"r"))),
-        txn(RequestOp(request_delete_range=DeleteRangeRequest(b"w", prev_kv=True))),
-        txn(compare=Compare(key=b"w")),
-        LeaseRevokeRequest(2),
-        LeaseKeepAliveRequest(2),
-        LeaseTimeToLiveRequest(1, keys=True),
-        LeaseLeasesRequest(),
-        CompactionRequest(1),
-        MemberAddRequest(),
-        AlarmRequest(AlarmAction.ACTIVATE),
-        DefragmentRequest(),
-        SnapshotRequest(),
-        AuthUserListRequest(),
-        AuthUserGetRequest("root"),
-        AuthRoleGetRequest("other"),
-    ],
-    ids=repr,
-)
-def test_only_root_may_send_request(request_: Message) -> None:
-    assert not is_permitted(request_)
-    assert is_permitted(request_, is_root=True)
+@pytest.mark.parametrize("count", range(4))
+def test_union_of_ranges_behaves_like_the_set_of_their_keys(count: int) -> None:
+    for granted in combinations(RANGES, count):
+        ranges, permitted = KeyRanges(granted), keys_in(*granted)
+        for requested in RANGES:
+            keys = keys_in(requested)
+            assert ranges.contain(*requested) == (keys <= permitted)
+            assert KeyRanges([requested]).contain_all(ranges) == (permitted <= keys)
+            if requested[1]:
+                assert keys_in(*ranges.within(*requested)) == keys & permitted
+        for keys in map(set, combinations(KEYS, 3)):
+            assert ranges.first_outside(keys) in (keys - permitted or {None})
 
 
 def test_keys_of_a_lease_are_examined_once_for_each_user():

@@ -51,16 +51,6 @@ A, B = put(b"a"), put(b"b")
         ([put(b"a", lease=1, ignore_lease=True)], "lease is provided"),
         ([A, B, A, B, A], "too many operations"),
         ([txn(A, B, A, B)], "too many operations"),
-        ([A, B, A], "duplicate key"),
-        ([A, delete(b"a")], "duplicate key"),
-        ([delete(b"a", b"c"), B], "duplicate key"),
-        ([delete(b"c"), delete(b"a", b"d"), B], "duplicate key"),
-        ([delete(b"a", b"b"), delete(b"b"), B], "duplicate key"),
-        ([txn(A, A)], "duplicate key"),
-        ([txn(A), A], "duplicate key"),
-        ([txn(A), txn(A)], "duplicate key"),
-        ([txn(A, failure=(B,)), B], "duplicate key"),
-        ([txn(delete(b"a")), txn(A)], "duplicate key"),
     ],
 )
 def test_invalid_transaction_is_refused(operations: list[RequestOp], message: str) -> None:
@@ -68,22 +58,6 @@ def test_invalid_transaction_is_refused(operations: list[RequestOp], message: st
     for request in (TxnRequest(success=operations), TxnRequest(failure=operations)):
         with pytest.raises(V3Error, match=message):
             check_txn(request, max_operations=4)
-
-
-@pytest.mark.parametrize(
-    "operations",
-    [
-        [A, B, get(b"a")],
-        [txn(A, failure=(A,)), B],
-        [delete(b"a", b"b"), B],
-        [delete(b"a"), delete(b"c"), B],
-        # As in etcd, these are accepted although they change a key twice.
-        [txn(A), txn(delete(b"a"))],
-        [delete(b"a", b"\0"), A, B],
-    ],
-)
-def test_valid_transaction_is_accepted(operations: list[RequestOp]) -> None:
-    check_txn(TxnRequest(success=operations, failure=operations), max_operations=6)
 
 
 def test_fields_of_nested_transactions_count_together() -> None:

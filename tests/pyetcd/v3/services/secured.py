@@ -13,6 +13,7 @@ from pyetcd.protocol.messages.auth_service import (
     AuthUserAddRequest,
     AuthUserGrantRoleRequest,
 )
+from pyetcd.v3.methods import BY_REQUEST
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 
@@ -27,6 +28,9 @@ class Secured:
     client: Client
     root: str
     alice: str
+
+    def as_root(self, request: Any) -> Any:
+        return self.client.ask(BY_REQUEST[type(request)].name, request, token=self.root)
 
 
 def secured(servers: int = 1, **limits: Any) -> Secured:

@@ -223,19 +223,6 @@ def signed(tmp_path: Path) -> Secured:
     return secured(jwt=JwtConfig("HS256", key, 60))
 
 
-def test_signed_token_stays_valid_when_other_users_change(signed: Secured):
-    ask = signed.client.ask
-    assert ask("Auth.UserAdd", AuthUserAddRequest("bob", "pw"), token=signed.root).header
-    assert ask("Auth.RoleAdd", AuthRoleAddRequest("q"), token=signed.root).header
-    assert ask("KV.Range", RangeRequest(b"a"), token=signed.alice).header
-
-
-def test_signed_token_has_the_current_permissions_of_its_user(signed: Secured):
-    ask = signed.client.ask
-    assert ask("Auth.RoleRevokePermission", REVOCATION, token=signed.root).header
-    assert ask("KV.Range", RangeRequest(b"a"), token=signed.alice) == PERMISSION_REFUSED
-
-
 def test_signed_token_is_invalidated_by_password_change_user_deletion_or_auth_disable(
     signed: Secured,
 ):

@@ -1,0 +1,168 @@
+"""Sends every shape of a small request, and compares the denials with a key-by-key model."""
+
+from collections.abc import Iterator
+from itertools import product
+from typing import Any
+
+import pytest
+
+from pyetcd.protocol.messages import auth_service as auth
+from pyetcd.protocol.messages import history, lease, maintenance, rpc
+from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.v3_errors import PERMISSION_REFUSED
+from pyetcd.v3.methods import METHODS
+from tests.pyetcd.v3.filled import filled
+from tests.pyetcd.v3.services.secured import Secured, secured
+from tests.pyetcd.v3.shapes import every, placements, request_in
+
+pytestmark = pytest.mark.slow
+
+# Each letter stands for all keys that start with it. alice may read c and d, and write d and e.
+KEYS = [b"b", b"c", b"d", b"e", b"f"]
+READABLE, WRITABLE = {b"c", b"d"}, {b"d", b"e"}
+RANGES = [(key, end) for key in KEYS[:4] for end in (b"", b"\0", *KEYS[KEYS.index(key) + 1 :])]
+LEASES = dict(enumerate([(), (b"d",), (b"c", b"d"), (b"d", b"e"), (b"d", b"f")], start=1))
+LEASE_IDS = [0, *LEASES, 99]
+READ = rpc.RangeRequest(b"d")
+# The methods that have no key, and that a user without permissions may call
+OPEN = {
+    *("Auth.Authenticate", "Auth.AuthStatus", "Cluster.MemberList", "Maintenance.Status"),
+    *("Health.Check", "Health.Watch", "History.Moment", "KeyFile.Parse", "Candidates.List"),
+    *(f"Browse.{name}" for name in ("Caller", "Children", "Outline", "Usage", "Search")),
+}
+
+
+@pytest.fixture
+def world() -> Secured:
+    world = secured()
+    for role, kind, key, end in (("q", Type.READ, b"c", b"e"), ("s", Type.WRITE, b"d", b"f")):
+        world.as_root(auth.AuthRoleAddRequest(role))
+        world.as_root(auth.AuthRoleGrantPermissionRequest(role, Permission(kind, key, end)))
+        world.as_root(auth.AuthUserGrantRoleRequest("alice", role))
+    for lease_id, keys in LEASES.items():
+        world.as_root(lease.LeaseGrantRequest(1000, lease_id))
+        for key in keys:
+            world.as_root(rpc.PutRequest(b"%s%d" % (key, lease_id), lease=lease_id))
+    return world
+
+
+def selected(request: Any) -> set[bytes]:
+    end = {b"": request.key + b"\0", b"\0": b"z"}.get(request.range_end, request.range_end)
+    return {key for key in KEYS if request.key <= key < end}
+
+
+def is_allowed(request: Any) -> bool:
+    reads, writes = set(), set()
+    match request:
+        case rpc.TxnRequest():
+            parts = map(request_in, request.success + request.failure)
+            return all(map(is_allowed, [*request.compare, *parts]))
+        case rpc.WatchRequest():
+            reads = selected(request.create_request)
+        case rpc.PutRequest():
+            writes = {request.key, *LEASES.get(request.lease, ())}
+            reads = {request.key} if request.prev_kv else set()
+        case rpc.DeleteRangeRequest():
+            writes = selected(request)
+            reads = writes if request.prev_kv else set()
+        case history.RevertRequest():
+            reads = selected(request)
+            writes = set() if request.dry_run else reads
+        case lease.LeaseRevokeRequest() | rpc.LeaseKeepAliveRequest():
+            writes = {*LEASES.get(request.ID, ())}
+        case lease.LeaseTimeToLiveRequest():
+            reads = {*LEASES.get(request.ID, ())} if request.keys else set()
+        case _:
+            reads = selected(request)
+    return reads <= READABLE and writes <= WRITABLE
+
+
+def shapes_of(kind: type, **choices: Any) -> Iterator[Any]:
+    if kind is rpc.WatchRequest:
+        yield from map(kind, shapes_of(rpc.WatchCreateRequest))
+    elif kind is rpc.PutRequest:
+        puts = every(kind, key=KEYS[:4], lease=LEASE_IDS)
+        yield from (put for put in puts if not (put.lease and put.ignore_lease))
+    elif hasattr(kind(), "range_end") and not hasattr(kind(), "role"):
+        for key, end in RANGES:
+            yield from every(kind, key=[key], range_end=[end], **choices)
+    elif kind.__name__.startswith("Lease") and kind is not lease.LeaseGrantRequest:
+        yield from every(kind, ID=LEASE_IDS) if hasattr(kind(), "ID") else ()
+
+
+def denials(world: Secured, name: str, requests: list[Any]) -> list[bool]:
+    calls = []
+    for request in requests:
+        if METHODS[name].method.client_streams:
+            call, stream = world.client.open(name, token=world.alice)
+            stream.on_message(request)
+        else:
+            call = world.client.begin(name, request, token=world.alice)
+        calls.append(call)
+    for _ in range(100):
+        if all(call.ended or call.messages for call in calls):
+            # A watch reports its denial in a message.
+            return [PERMISSION_REFUSED[1] in f"{call.ended} {call.messages}" for call in calls]
+        world.cluster.run(0.05)
+    raise AssertionError(f"no response to {name}")
+
+
+def check(world: Secured, name: str, requests: list[Any]) -> None:
+    for request, is_denied in zip(requests, denials(world, name, requests), strict=True):
+        assert is_denied != is_allowed(request), request
+
+
+@pytest.mark.parametrize(
+    "name", [name for name, row in METHODS.items() if any(shapes_of(row.method.request))]
+)
+def test_request_needs_permission_for_each_key_that_it_reads_or_writes(world, name):
+    check(world, name, [*shapes_of(METHODS[name].method.request)])
+
+
+@pytest.mark.parametrize("kind", [rpc.RangeRequest, rpc.PutRequest, rpc.DeleteRangeRequest])
+def test_transaction_needs_permission_for_each_operation_wherever_it_is(world, kind):
+    parts = [*shapes_of(kind)]
+    check(world, "KV.Txn", [next(placements(part, READ)) for part in parts])
+    for part in {is_allowed(part): part for part in parts}.values():
+        check(world, "KV.Txn", [*placements(part, READ)])
+
+
+def test_transaction_needs_permission_for_each_comparison_wherever_it_is(world):
+    compares = [*shapes_of(rpc.Compare, target=rpc.CompareTarget)]
+    check(world, "KV.Txn", [rpc.TxnRequest([compare]) for compare in compares])
+    for pair in product([rpc.Compare(key=b"c"), rpc.Compare(key=b"e")], repeat=2):
+        txn = rpc.TxnRequest([*pair])
+        check(world, "KV.Txn", [txn, *placements(txn, READ, depth=1)])
+
+
+def test_listing_leases_needs_permission_for_the_keys_of_all_of_them(world):
+    for lease_id in reversed(LEASES):
+        keys = {key for other in range(1, lease_id + 1) for key in LEASES[other]}
+        (is_denied,) = denials(world, "Lease.LeaseLeases", [lease.LeaseLeasesRequest()])
+        assert is_denied != (keys <= READABLE)
+        world.as_root(lease.LeaseRevokeRequest(lease_id))
+
+
+def test_user_sees_only_their_own_account_and_roles_and_cannot_change_alarms(world):
+    for name, allowed, denied in (
+        ("Auth.UserGet", ["alice"], ["root", "ali", "alice2", "r", ""]),
+        ("Auth.RoleGet", ["q", "r", "s"], ["root", "alice", "rr", ""]),
+        ("Maintenance.Alarm", [maintenance.AlarmAction.GET], [*maintenance.AlarmAction][1:]),
+    ):
+        kind = METHODS[name].method.request
+        assert not any(denials(world, name, [*map(kind, allowed)]))
+        assert all(denials(world, name, [*map(kind, denied)]))
+
+
+def test_all_other_methods_are_denied_unless_they_are_listed_as_open(world):
+    for name, row in METHODS.items():
+        if not name.startswith("Lease."):
+            request = filled(row.method.request, flags=True)
+            assert denials(world, name, [request]) == [name not in OPEN], name
+
+
+def test_watch_without_a_key_needs_permission_for_the_smallest_key(world):
+    watch = rpc.WatchRequest(rpc.WatchCreateRequest())
+    assert denials(world, "Watch.Watch", [watch]) == [True]
+    world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"\0")))
+    assert denials(world, "Watch.Watch", [watch]) == [False]

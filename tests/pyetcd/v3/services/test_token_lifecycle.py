@@ -1,0 +1,91 @@
+"""After any two events, a token and its open watch have the access that a simple model predicts."""
+
+from dataclasses import dataclass
+from itertools import product
+
+import pytest
+
+from pyetcd.config import JwtConfig
+from pyetcd.protocol.messages import auth_service as api
+from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.auth import Permission, Type
+from tests.pyetcd.v3.services.secured import REVOCATION, Secured, authenticate, secured
+
+JOIN = api.AuthUserGrantRoleRequest("alice", "r")
+
+
+def grant(kind: Type) -> api.AuthRoleGrantPermissionRequest:
+    return api.AuthRoleGrantPermissionRequest("r", Permission(kind, b"a"))
+
+
+@dataclass
+class Model:
+    is_logged_in: bool = True
+    has_role: bool = True
+    permission: Type | None = Type.READWRITE
+
+    def allows(self, kind: Type) -> bool:
+        return self.is_logged_in and self.has_role and self.permission in (kind, Type.READWRITE)
+
+
+# The requests of each event, and what it changes in the model
+EVENTS = {
+    "new password": ([api.AuthUserChangePasswordRequest("alice", "new")], {"is_logged_in": False}),
+    "new user": (
+        [api.AuthUserDeleteRequest("alice"), api.AuthUserAddRequest("alice", "other"), JOIN],
+        {"is_logged_in": False, "has_role": True},
+    ),
+    "other user": ([api.AuthUserAddRequest("bob", "pw"), api.AuthUserDeleteRequest("bob")], {}),
+    "new role": (
+        [api.AuthRoleDeleteRequest("r"), api.AuthRoleAddRequest("r"), grant(Type.READWRITE)],
+        {"has_role": False, "permission": Type.READWRITE},
+    ),
+    "join": ([JOIN], {"has_role": True}),
+    "leave": ([api.AuthUserRevokeRoleRequest("alice", "r")], {"has_role": False}),
+    "revoke": ([REVOCATION], {"permission": None}),
+    "read only": ([grant(Type.READ)], {"permission": Type.READ}),
+    "write only": ([grant(Type.WRITE)], {"permission": Type.WRITE}),
+    "off and on": ([api.AuthDisableRequest(), api.AuthEnableRequest()], {"is_logged_in": False}),
+}
+
+
+def check(world: Secured, model: Model) -> None:
+    read = world.client.ask("KV.Range", rpc.RangeRequest(b"a"), token=world.alice)
+    write = world.client.ask("KV.Put", rpc.PutRequest(b"a"), token=world.alice)
+    assert isinstance(read, rpc.RangeResponse) == model.allows(Type.READ)
+    assert isinstance(write, rpc.PutResponse) == model.allows(Type.WRITE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", EVENTS)
+@pytest.mark.parametrize("is_signed", [False, True])
+def test_token_follows_every_pair_of_changes_to_its_user(first, is_signed, tmp_path):
+    (key := tmp_path / "key").write_bytes(b"secret")
+    world = secured(jwt=JwtConfig("HS256", key, 600) if is_signed else None)
+    for pair in product([first], EVENTS):
+        for request in (
+            api.AuthUserChangePasswordRequest("alice", "pw"),
+            JOIN,
+            grant(Type.READWRITE),
+        ):
+            world.as_root(request)
+        world.alice, model = authenticate(world.client, "alice"), Model()
+        watch, stream = world.client.open("Watch.Watch", token=world.alice)
+        stream.on_message(rpc.WatchRequest(rpc.WatchCreateRequest(b"a")))
+        check(world, model)  # This also fills the caches.
+        is_watching = True
+        for event in pair:
+            requests, changes = EVENTS[event]
+            for request in requests:
+                world.as_root(request)
+            vars(model).update(changes)
+            if event == "off and on":  # A stream outlives its token, but not its password.
+                world.root = authenticate(world.client, "root")
+            elif "is_logged_in" in changes:
+                is_watching = False
+            is_watching &= Model(True, model.has_role, model.permission).allows(Type.READ)
+            watch.take()
+            world.as_root(rpc.PutRequest(b"a"))
+            check(world, model)
+            assert any(response.events for response in watch.take()) == is_watching, pair
+        stream.on_cancel()

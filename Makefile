@@ -71,6 +71,7 @@ Simulations and faults (tests/faults.md)
   test-machines      run every task of pyetcd apply on containers with systemd, as root
   mutants            check that the simulators find known bugs
   mutation-test      print small changes that the tests miss
+  safety-mutants     fail if the tests miss a small change to a safety rule
 
 Measurements (docs/reference/performance.md)
   bench              measure speed; ETCD=PATH also measures etcd
@@ -100,7 +101,7 @@ endef
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: test-slow-faults test-slow-backups test-slow-clients test-slow-sim test-slow-scripts test-extended
 .PHONY: sim-coordination sim-links long-run test-kubernetes test-machines etcd helm python-etcd3
-.PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages client lock ci clean venv
+.PHONY: mutants mutation-test safety-mutants bench scoreboard run start kill docs site site-serve messages client lock ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
 ifeq ($(filter-out 0,$(COMPILED)),)
@@ -308,6 +309,9 @@ mutants: $(TOOLS)
 # Changes the sources in small ways, and prints the changes that the tests miss. See tests/faults.md.
 mutation-test: $(TOOLS)
 	$(BIN)/python -m tests.mutants.modules $(or $(ARGS),raft pyetcd --sample 200)
+
+safety-mutants: $(TOOLS)
+	$(BIN)/python -m tests.mutants.safety $(ARGS)
 
 # Measures the installed wheel, and draws build/scaling.png. `make bench ETCD=/path/to/etcd` also
 # measures a real etcd. See docs/reference/performance.md.

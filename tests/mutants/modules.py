@@ -8,6 +8,8 @@ import argparse
 import re
 import subprocess
 import sys
+import tomllib
+from collections import Counter
 from functools import cache
 from pathlib import Path
 from random import Random
@@ -15,7 +17,7 @@ from random import Random
 import pytest
 
 from tests.mutants.operators import Mutant, mutants_of
-from tests.mutants.runner import Runner
+from tests.mutants.runner import Runner, summary
 
 
 def main() -> None:
@@ -34,12 +36,31 @@ def main() -> None:
     if options.sample is not None and options.sample < len(mutants):
         positions = sorted(Random(1).sample(range(len(mutants)), options.sample))
         mutants = [mutants[position] for position in positions]
-    runner = Runner(mutants, options.seconds)
-    arguments = ["-qq", "--tb=line", "-ptests.mutants.no_shrinking", "-pno:cacheprovider"]
-    arguments += [] if options.slow else ["-mnot slow or every_build"]
-    status = pytest.main([*arguments, *options.tests], plugins=[runner])
-    print(", ".join(f"{count} {outcome}" for outcome, count in runner.outcomes.most_common()))
-    sys.exit(status)
+    markers = "" if options.slow else "not slow or every_build"
+    print(summary(try_mutants(mutants, options.tests, markers, options.seconds)))
+
+
+def try_mutants(
+    mutants: list[Mutant], tests: list[str], markers: str, seconds: float
+) -> Counter[str]:
+    """Print the mutants that are neither caught nor marked, and count the outcomes."""
+    marks = equivalents()
+    unmarked = [mutant for mutant in mutants if mutant.name not in marks.get(mutant.path, ())]
+    runner = Runner(unmarked, seconds)
+    # Native tracebacks are the quickest to format.
+    arguments = ["-qq", "--tb=native", "-ptests.mutants.no_shrinking", "-pno:cacheprovider"]
+    if unmarked and (status := pytest.main([*arguments, "-m", markers, *tests], plugins=[runner])):
+        sys.exit(status)
+    return runner.outcomes + Counter(equivalent=len(mutants) - len(unmarked))
+
+
+def equivalents() -> dict[str, dict[str, str]]:
+    """Return why each marked mutant is harmless, by its file and name."""
+    marks = tomllib.loads(Path(__file__).with_name("equivalent.toml").read_text())
+    return {
+        path: {name: reason for reason, names in groups.items() for name in names}
+        for path, groups in marks.items()
+    }
 
 
 def select(source: str, since: str | None) -> list[Mutant]:
@@ -55,7 +76,7 @@ def select(source: str, since: str | None) -> list[Mutant]:
             found = [mutant for mutant in found if mutant.original.lineno in lines]
         if since is not None:
             added = added_lines(since).get(path, set())
-            found = [mutant for mutant in found if mutant.original.lineno in added]
+            found = [mutant for mutant in found if not added.isdisjoint(mutant.lines)]
         mutants += found
     return mutants
 

@@ -1,7 +1,8 @@
-"""Small changes to a source file that probe ties, second conditions and cleanup paths."""
+"""Small changes to a source file that decide a tie the other way, narrow a rule or skip a step."""
 
 import ast
 import copy
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from types import CodeType
@@ -20,71 +21,127 @@ class Mutant:
     original: ast.expr | ast.stmt
     replacement: ast.expr | ast.stmt
     lines: range  # of the statement, or of its header if it has a body
+    name: str  # unique in the file, and independent of line numbers
 
     def __str__(self) -> str:
-        before, after = ast.unparse(self.original), ast.unparse(self.replacement)
-        return f"{self.path}:{self.original.lineno}: {before}  ->  {after}"
+        return f"{self.path}:{self.original.lineno}: {self.name}"
 
     def compile(self) -> CodeType:
         """Compile the changed file."""
         replacement = self.replacement
         if isinstance(self.original, ast.stmt):
             # Dead code keeps the function's closure, without which its code cannot be swapped.
-            skipped = ast.If(ast.Constant(False), [self.original], [])
-            replacement = ast.fix_missing_locations(ast.copy_location(skipped, self.original))
-        changed = copy.deepcopy(self.module, memo={id(self.original): replacement})
+            replacement = ast.If(ast.Constant(False), [self.original], [])
+        replacement = ast.copy_location(copy.copy(replacement), self.original)
+        # Copying the other functions would take longer than most tests.
+        shared: dict[int, ast.AST] = {
+            id(node): node
+            for parent in (self.module, *self.module.body)
+            for node in getattr(parent, "body", ())
+            if not node.lineno <= self.lines.start <= node.end_lineno
+        }
+        shared[id(self.original)] = ast.fix_missing_locations(replacement)
+        changed = copy.deepcopy(self.module, memo=shared)
         return compile(changed, self.path, "exec", dont_inherit=True)
 
 
 def mutants_of(path: str, source: str) -> Iterator[Mutant]:
     """Yield the mutants of all functions in a file."""
     module = ast.parse(source)
-    for statement, in_constructor in _statements_in_functions(module, None):
-        header = [node for node in ast.iter_child_nodes(statement) if isinstance(node, ast.expr)]
+    seen: Counter[str] = Counter()
+    for statement, function in _statements_in_functions(module, ""):
+        header = [
+            node
+            for node in ast.iter_child_nodes(statement)
+            if isinstance(node, ast.expr) and node is not getattr(statement, "annotation", None)
+        ]
         last = header[-1] if header and hasattr(statement, "body") else statement
         lines = range(statement.lineno, (last.end_lineno or last.lineno) + 1)
-        if _only_has_effects(statement, in_constructor):
-            yield Mutant(path, module, statement, ast.copy_location(ast.Pass(), statement), lines)
-        for expression in (node for part in header for node in ast.walk(part)):
-            if isinstance(expression, ast.Compare | ast.BoolOp):
-                for changed in _variants(expression):
-                    yield Mutant(path, module, expression, changed, lines)
+        for original, replacement in _changes(statement, header, function):
+            name = f"{function}: {ast.unparse(original)}  ->  {ast.unparse(replacement)}"
+            seen[name] += 1
+            name += f"  #{seen[name]}" if seen[name] > 1 else ""
+            yield Mutant(path, module, original, replacement, lines, name)
 
 
-def _statements_in_functions(
-    parent: ast.AST, function: str | None
-) -> Iterator[tuple[ast.stmt, bool]]:
+def _statements_in_functions(parent: ast.AST, function: str) -> Iterator[tuple[ast.stmt, str]]:
     for node in ast.iter_child_nodes(parent):
         if isinstance(node, _Function):
             yield from _statements_in_functions(node, node.name)
         elif not isinstance(node, ast.expr | ast.Assert):
-            if function is not None and isinstance(node, ast.stmt):
-                yield node, function == "__init__"
+            if function and isinstance(node, ast.stmt):
+                yield node, function
             yield from _statements_in_functions(node, function)
 
 
-def _only_has_effects(statement: ast.stmt, in_constructor: bool) -> bool:
-    """Whether deleting the statement leaves no name undefined. Most logging stays."""
+def _changes(
+    statement: ast.stmt, header: list[ast.expr], function: str
+) -> Iterator[tuple[ast.expr | ast.stmt, ast.expr | ast.stmt]]:
+    """Yield pairs of a node and its replacement. Most logging, and the texts of errors, stay."""
     match statement:
         case ast.Expr(value=ast.Call(func=ast.Attribute(attr="debug" | "info" | "warning"))):
-            return False
+            return
+        case ast.Raise():
+            yield statement, ast.Pass()
+            return
         case ast.Expr(value=ast.Call() | ast.Await()) | ast.Delete() | ast.AugAssign():
-            return True
-        case ast.Assign(targets=[ast.Attribute() | ast.Subscript()]):
-            return not in_constructor
-    return False
+            yield statement, ast.Pass()
+        case ast.Assign(targets=[ast.Attribute() | ast.Subscript()]) if function != "__init__":
+            yield statement, ast.Pass()
+    for node in (statement, *(node for part in header for node in ast.walk(part))):
+        match node:
+            case ast.For(iter=ast.Call(func=ast.Name("count") | ast.Attribute(attr="count"))):
+                pass  # It is endless.
+            case (
+                ast.For(iter=items)
+                | ast.comprehension(iter=items, is_async=0)
+                | ast.Call(func=ast.Name("map"), args=[_, items])
+            ):
+                yield items, _first_of(items)
+            case ast.expr():
+                yield from ((node, variant) for variant in _variants(node))
+        if isinstance(node, ast.comprehension):
+            yield from ((condition, ast.Constant(True)) for condition in node.ifs)
 
 
-def _variants(expression: ast.Compare | ast.BoolOp) -> Iterator[ast.expr]:
-    """Decide each tie the other way, or leave out each condition."""
-    if isinstance(expression, ast.Compare):
-        for position, operator in enumerate(expression.ops):
-            if type(operator) in _TIES:
-                comparison = copy.deepcopy(expression)
-                comparison.ops[position] = _TIES[type(operator)]()
-                yield comparison
-        return
-    for omitted in expression.values:
-        rest = [value for value in expression.values if value is not omitted]
-        shorter = ast.copy_location(ast.BoolOp(expression.op, rest), expression)
-        yield shorter if len(rest) > 1 else rest[0]
+def _first_of(items: ast.expr) -> ast.expr:
+    listed = ast.List([ast.Starred(items, ast.Load())], ast.Load())
+    return ast.Subscript(listed, ast.Slice(upper=ast.Constant(1)), ast.Load())
+
+
+def _variants(expression: ast.expr) -> Iterator[ast.expr]:
+    """Decide each tie the other way, or leave out a condition, an argument, a part or a filter."""
+    match expression:
+        case ast.Compare(ops=operators):
+            for position, operator in enumerate(operators):
+                if type(operator) in _TIES:
+                    comparison = copy.deepcopy(expression)
+                    comparison.ops[position] = _TIES[type(operator)]()
+                    yield comparison
+        case ast.BoolOp(values=[left, right]) | ast.BinOp(left, ast.Add() | ast.BitOr(), right):
+            yield from (right, left)
+        case ast.BoolOp():
+            yield from _without_each(expression, "values")
+        case ast.BinOp(unfiltered, ast.Sub() | ast.BitAnd()):
+            yield unfiltered
+        case ast.Tuple(parts, ast.Load()) | ast.List(parts, ast.Load()) | ast.Set(parts):
+            if len(parts) > 1 and any(isinstance(part, ast.Starred) for part in parts):
+                yield from _without_each(expression, "elts")
+        case ast.Call(ast.Name("min" | "max"), [left, right]):
+            yield from (right, left)
+        case ast.Call(ast.Name("filter"), [_, unfiltered]):
+            yield unfiltered
+        case ast.Call(ast.Name("isinstance" | "zip")):
+            pass  # These would only crash, or lose an assertion.
+        case ast.Call(function, arguments, keywords):
+            if len(arguments) > 1:
+                yield ast.Call(function, arguments[:-1], keywords)
+            yield from _without_each(expression, "keywords")
+
+
+def _without_each(expression: ast.expr, field: str) -> Iterator[ast.expr]:
+    parts = getattr(expression, field)
+    for omitted in parts:
+        shorter = copy.copy(expression)
+        setattr(shorter, field, [part for part in parts if part is not omitted])
+        yield shorter

@@ -11,14 +11,16 @@ import resource
 import select
 import signal
 import tempfile
+import time
 import traceback
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from importlib import import_module
+from itertools import groupby
 from pathlib import Path
 from types import CodeType, FunctionType
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, NamedTuple
 
 import pytest
 from _pytest.runner import runtestprotocol
@@ -27,6 +29,11 @@ from coverage import Coverage
 from tests.mutants.operators import Mutant
 
 _MEMORY_LIMIT: Final = 4 << 30  # A mutant may allocate without end.
+
+
+class _Failure(NamedTuple):
+    test: int
+    seconds: float
 
 
 class Runner:
@@ -52,11 +59,15 @@ class Runner:
             self._durations, self._tests_of_line = pickle.load(output)
         if failing := len(self._tests) - len(self._durations):
             print(f"{failing} tests fail or are skipped without a mutant, and are left out")
-        for mutant in self._mutants:
-            outcome = self._try(mutant)
-            self.outcomes[outcome] += 1
-            if outcome != "caught":
-                print(f"{outcome}: {mutant}", flush=True)
+        for path, mutants in groupby(self._mutants, lambda mutant: mutant.path):
+            outcomes: Counter[str] = Counter()
+            for mutant in mutants:
+                outcome = self._try(mutant)
+                outcomes[outcome] += 1
+                if outcome != "caught":
+                    print(f"{outcome}: {mutant}", flush=True)
+            print(f"{path}: {summary(outcomes)}", flush=True)
+            self.outcomes += outcomes
         return True
 
     def _find_functions(self) -> None:
@@ -93,9 +104,15 @@ class Runner:
         chosen = self._choose_tests(mutant)
         if not chosen:
             return "not run"
-        culprit = self._first_failure(chosen, mutant)
-        if culprit is None:
+        failure = self._first_failure(chosen, mutant)
+        if failure is None:
             return "survived"
+        culprit = failure.test
+        if failure.seconds > 1 + 2 * self._durations[culprit]:
+            # A timeout counts only if the machine is not to blame, so the original must be quick.
+            start = time.monotonic()
+            if self._first_failure([culprit]) or time.monotonic() - start > failure.seconds / 3:
+                return "timed out"
         if not self._catches[mutant.path, culprit] and self._first_failure([culprit]) is not None:
             del self._durations[culprit]  # It depends on the tests before it, or is flaky.
             return self._try(mutant)
@@ -128,7 +145,7 @@ class Runner:
                 seconds += self._durations[number]
         return chosen
 
-    def _first_failure(self, numbers: list[int], mutant: Mutant | None = None) -> int | None:
+    def _first_failure(self, numbers: list[int], mutant: Mutant | None = None) -> _Failure | None:
         """Return the first of the tests that fails, crashes or hangs."""
 
         def run(output: BinaryIO) -> None:
@@ -150,10 +167,10 @@ class Runner:
                 pytest.exit(f"cannot install the mutant {mutant}")
             for number in numbers:
                 patience = 5 + 3 * self._durations[number]
-                if not select.select([output], [], [], patience)[0]:
-                    return number
-                if not os.read(output.fileno(), 1):
-                    return number
+                start = time.monotonic()
+                is_ready = select.select([output], [], [], patience)[0]
+                if not is_ready or not os.read(output.fileno(), 1):
+                    return _Failure(number, time.monotonic() - start)
         return None
 
     def _install(self, code: CodeType) -> None:
@@ -163,6 +180,10 @@ class Runner:
         for constant in code.co_consts:
             if isinstance(constant, CodeType):
                 self._install(constant)
+
+
+def summary(outcomes: Counter[str]) -> str:
+    return ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
 
 
 def _identity(code: CodeType) -> tuple[str, str, int]:

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutants.modules import added_lines
+from tests.mutants.modules import added_lines, equivalents, select
 from tests.mutants.operators import mutants_of
+from tests.mutants.safety import AREAS
 
 SOURCE = """\
 def admit(waiting, size, limit):
@@ -53,13 +54,44 @@ def test_that_always_fails():
 
 def test_each_mutant_makes_one_change():
     assert [str(mutant) for mutant in mutants_of("example.py", SOURCE)] == [
-        "example.py:2: size <= limit and (not waiting)  ->  not waiting",
-        "example.py:2: size <= limit and (not waiting)  ->  size <= limit",
-        "example.py:2: size <= limit  ->  size < limit",
-        "example.py:5: waiting.append(size)  ->  pass",
-        "example.py:14: size > 1  ->  size >= 1",
-        "example.py:19: super().append(item)  ->  pass",
+        "example.py:2: admit: size <= limit and (not waiting)  ->  not waiting",
+        "example.py:2: admit: size <= limit and (not waiting)  ->  size <= limit",
+        "example.py:2: admit: size <= limit  ->  size < limit",
+        "example.py:5: admit: waiting.append(size)  ->  pass",
+        "example.py:14: unused: size > 1  ->  size >= 1",
+        "example.py:19: push: super().append(item)  ->  pass",
     ]
+
+
+@pytest.mark.parametrize(
+    ("expression", "results"),
+    [
+        ("[*a, *b]", [[3], [1, 2]]),
+        ("a + b", [[3], [1, 2]]),
+        ("{*a} - {1}", [{1, 2}]),
+        ("sum(a, 10)", [3]),
+        ("sorted(a, reverse=True)", [[1, 2]]),
+        ("[number for number in a if number != 1]", [[], [1, 2]]),
+    ],
+)
+def test_mutants_narrow_an_expression(expression, results):
+    found = []
+    for mutant in mutants_of("example.py", f"def rule(a, b): return {expression}"):
+        exec(mutant.compile(), names := {})
+        found.append(names["rule"]([1, 2], [3]))
+    assert found == results
+
+
+def test_safety_modules_and_their_tests_exist():
+    paths = [path for area in AREAS.values() for path in area["modules"] + area["tests"]]
+    assert [path for path in paths if not Path(path).exists()] == []
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_each_marked_mutant_still_exists():
+    for path, marks in equivalents().items():
+        assert marks.keys() - {mutant.name for mutant in select(path, None)} == set()
 
 
 @pytest.mark.slow
@@ -93,7 +125,7 @@ def mutate(tmp_path, monkeypatch):
 @pytest.mark.extended
 def test_command_prints_the_mutants_that_the_tests_miss(mutate):
     output = mutate(SOURCE, TESTS)
-    assert "survived: example.py:2: size <= limit  ->  size < limit\n" in output
+    assert "survived: example.py:2: admit: size <= limit  ->  size < limit\n" in output
     assert "not run: example.py:14:" in output
     assert output.endswith("3 caught, 2 survived, 1 not run\n")
 
@@ -111,5 +143,19 @@ def test_mutant_cannot_leave_files_in_the_project(mutate, tmp_path):
     tests = (
         "import os, example\ndef test_save(): example.save(0); assert not os.path.exists('stray')"
     )
-    assert mutate(source, tests).endswith("1 caught\n")
+    assert mutate(source, tests).endswith("1 caught, 1 not run\n")
     assert not (tmp_path / "stray").exists()
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_timeout_does_not_count_if_the_original_has_become_slow_too(mutate, tmp_path):
+    tests = f"""
+import example, pathlib, time
+def test_slow_after_its_first_run():
+    example.is_large(0)
+    marker = pathlib.Path("{tmp_path}/busy")
+    time.sleep(100 * marker.exists())
+    marker.touch()
+"""
+    assert mutate("def is_large(size): return size > 1", tests).endswith("1 timed out\n")

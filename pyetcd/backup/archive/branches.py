@@ -127,9 +127,11 @@ class Branches:
             highest = highest.merge(Revisions(v2_index, reached + end - index))
         # A cluster with no readable full backup may itself have come from a restore, which skips
         # revisions, so leave a margin for each such cluster.
-        names = (*self.listing.unreadable, *list_folders(self.location))
-        readable = {history[0].name.cluster_id for history in self.listing.histories}
-        unknown = {name.cluster_id for name in names} - {cluster_id, *readable}
+        counted = {cluster_id, *(history[0].name.cluster_id for history in self.listing.histories)}
+        unknown = {name.cluster_id for name in self.listing.unreadable} - counted
+        for name in list_folders(self.location):
+            if name.cluster_id not in counted | unknown and self.location.files(name.folder):
+                unknown.add(name.cluster_id)
         margin = 2 * SKIPPED_REVISIONS * len(unknown)
         return Revisions(highest.v2_index + margin, highest.revision + margin)
 

@@ -200,7 +200,10 @@ def list_files(location: Location) -> dict[Name, int]:
 
 
 def list_folders(location: Location) -> list[Name]:
-    """Return the names of the folders that hold change files, oldest first. Raises OSError."""
+    """Return the names of the folders for change files, oldest first. Raises OSError.
+
+    Some may be empty, because a prefix in a versioned bucket can outlive its objects.
+    """
     return _parse(location.folders(CHANGES))
 
 

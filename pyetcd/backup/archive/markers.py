@@ -115,6 +115,7 @@ def save_marker(location: Location, marker: Marker, directory: Path | None) -> b
             is_own = (old.cluster_id, old.member_id) == (marker.cluster_id, marker.member_id)
             # The record of an earlier stop is wrong now, even if nothing replaces it.
             if is_own and (is_saved or old.stop):
-                with suppress(PermissionError):
+                # A location may forbid deletions, and repeating the save would only add markers.
+                with suppress(OSError):
                     location.delete(old.file)
     return True

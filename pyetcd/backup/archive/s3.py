@@ -17,10 +17,10 @@ from pathlib import Path
 from threading import Event
 from typing import Any, BinaryIO, Final, TypeVar
 
-import boto3
 from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
+from botocore.exceptions import BotoCoreError, ClientError
 
+from pyetcd.backup.archive.s3_client import KeptClient
 from pyetcd.backup.archive.s3_retries import (
     CONNECTION_ERRORS,
     error_code,
@@ -91,6 +91,9 @@ class Bucket:
         self._backoff = backoff
         self._stop = stop or Event()
         self._is_directory_bucket = url.bucket.endswith(_DIRECTORY_SUFFIXES)
+        # Without backoff, retry only once, because members retry on their own schedule.
+        retries = {"mode": "standard", "total_max_attempts": 1 if backoff else 2}
+        self._kept = KeptClient(_CONFIG.merge(Config(retries=retries)))
 
     def __str__(self) -> str:
         return str(self._url)
@@ -191,14 +194,14 @@ class Bucket:
     def _request(self, name: str, send: Callable[[Any], T]) -> T:
         """Call `send` with the S3 client, and convert boto3 errors to OSError."""
         try:
+            client = self._client
             try:
-                return send(self._client)
-            except (ClientError, NoCredentialsError) as error:
-                if isinstance(error, ClientError) and error_code(error) not in _REJECTED:
+                return send(client)
+            except ClientError as error:
+                if error_code(error) in _REJECTED:
+                    self._kept.renew()
+                if self._client is client:
                     raise
-            # Retry with a new client, because a client reads the credentials file only once and
-            # another process may have rewritten the file since.
-            vars(self).pop("_client", None)
             return send(self._client)
         except _FAILURES as error:
             path = self._path(name)
@@ -211,12 +214,9 @@ class Bucket:
     def _has_backup_after(self, name: str) -> bool:
         return any(file.endswith(".db") for file in self.files(after=name))
 
-    @cached_property
+    @property
     def _client(self) -> Any:
-        """The S3 client, created on first use because looking up credentials can block."""
-        # Without backoff, retry only once, because members retry on their own schedule.
-        retries = {"mode": "standard", "total_max_attempts": 1 if self._backoff else 2}
-        return boto3.session.Session().client("s3", config=_CONFIG.merge(Config(retries=retries)))
+        return self._kept.get()
 
     @cached_property
     def _attempts(self) -> int:

@@ -165,7 +165,8 @@ def read_branch(
         location, reasons = branches.location, branches.listing.unreadable
         for name in {*reasons, *list_folders(location)} - listing.names:
             # Changes without a backup of this cluster are normal during an upload.
-            if name in reasons or name.cluster_id != starts[0].name.cluster_id:
+            is_foreign = name.cluster_id != starts[0].name.cluster_id
+            if name in reasons or (is_foreign and location.files(name.folder)):
                 state = f"damaged: {reasons[name]}" if name in reasons else "missing"
                 unusable[name] = location, f"{location}/{name.file} is {state}"
     pool = Pool(copies, listing, starts[-1])

@@ -1,4 +1,4 @@
-"""A read-only stand-in for S3, whose responses a test can disturb."""
+"""A stand-in for S3, whose responses a test can disturb."""
 
 import re
 import threading
@@ -30,6 +30,7 @@ class Request(NamedTuple):
     key: str
     query: dict[str, str]
     headers: dict[str, str]
+    method: str = "GET"
 
 
 def error(status: int, code: str) -> Response:
@@ -71,9 +72,10 @@ class StandIn(ThreadingHTTPServer):
         prefix = query.get("prefix", "")
         if is_directory_bucket and ("start-after" in query or prefix[-1:] not in ("", "/")):
             return error(400, "InvalidRequest")
+        objects = self.objects.copy()
         names = {
             prefix + "".join(key.removeprefix(prefix).partition("/")[:2])
-            for key in self.objects
+            for key in objects
             if key.startswith(prefix) and key > query.get("start-after", "")
         }
         first = int(query.get("continuation-token", 0))
@@ -81,7 +83,7 @@ class StandIn(ThreadingHTTPServer):
         items = [
             f"<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>"
             if name.endswith("/")
-            else f"<Contents><Key>{name}</Key><Size>{len(self.objects[name])}</Size></Contents>"
+            else f"<Contents><Key>{name}</Key><Size>{len(objects[name])}</Size></Contents>"
             for name in sorted(names, reverse=is_directory_bucket)[first:end]
         ]
         if end < len(names):
@@ -92,25 +94,36 @@ class StandIn(ThreadingHTTPServer):
 
 class _Handler(BaseHTTPRequestHandler):
     server: StandIn
+    # Needed for `Expect: 100-continue`
+    protocol_version = "HTTP/1.1"
 
     def log_message(self, *_: object) -> None: ...
 
-    def do_GET(self) -> None:
+    def respond(self) -> None:
+        self.close_connection = True
         url, store = urlsplit(self.path), self.server
         bucket, _, key = unquote(url.path[1:]).partition("/")
-        request = Request(key, dict(parse_qsl(url.query)), dict(self.headers))
+        request = Request(key, dict(parse_qsl(url.query)), dict(self.headers), self.command)
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         store.requests.append(request)
-        if url.query == "session":
+        if self.command != "GET":
+            response = Response(200)
+        elif url.query == "session":
             response = Response(200, _SESSION)
         elif key:
             response = store.get(request)
         else:
             response = store.list_objects(request.query, is_directory_bucket="--x-s3" in bucket)
         response = store.disturb(request, response)
+        if response.status == 200 and self.command == "PUT":
+            store.objects[key] = body
+        elif response.status == 200 and self.command == "DELETE":
+            store.objects.pop(key, None)
         if not response.status:
             return
         self.send_response(response.status)
         self.send_header("Content-Length", str(len(response.body)))
+        self.send_header("Connection", "close")
         if response.etag:
             self.send_header("ETag", response.etag)
         self.end_headers()
@@ -120,3 +133,5 @@ class _Handler(BaseHTTPRequestHandler):
                 self.rfile.read()
         except ConnectionError:
             pass  # The client has discarded the response.
+
+    do_GET = do_PUT = do_DELETE = respond  # noqa: N815

@@ -178,7 +178,7 @@ def test_bucket_with_object_lock_accepts_uploads_and_hides_deleted_files(link: B
 @needs_s3
 def test_directory_bucket_gets_no_md5_header() -> None:
     bucket = open_location(S3Url("fast--use1-az4--x-s3", "a"))
-    bucket._client = Mock()
+    bucket._kept._client = Mock()
     write_file(bucket.upload("a", 1, 0), [b"x"])
     assert bucket._client.put_object.call_args.kwargs.keys() == {"Bucket", "Key", "Body"}
 
@@ -209,7 +209,7 @@ def test_single_and_multipart_uploads_request_the_kms_key(
 ) -> None:
     backups = parse(["--backup-dir=s3://bucket", "--backup-s3-kms-key=alias/etcd"], {}).backups
     bucket = open_location(backups.directory, encryption=backups.encryption)
-    bucket._client = client = Mock()
+    bucket._kept._client = client = Mock()
     creations = client.put_object, client.create_multipart_upload
     for operation in (*creations, client.upload_part):
         operation.return_value = {"ServerSideEncryption": confirmed, "UploadId": "1", "ETag": "e"}
@@ -256,6 +256,7 @@ def test_credentials_file_can_be_rotated_repeatedly_without_errors(
 
     def reject(code: str) -> None:
         """Reject the current client, and no later one."""
+        file.write_text(f"{file.read_text()}# rotated\n")
         bucket._client.meta.events.register(
             "before-send", lambda request, **_: request.headers.update({"Outdated": "yes"})
         )
@@ -356,6 +357,7 @@ def test_missing_optional_dependency_is_reported(
     isolate_aws(monkeypatch, f"http://127.0.0.1:{free_port()}")
     monkeypatch.setitem(sys.modules, "boto3", None)
     monkeypatch.delitem(sys.modules, "pyetcd.backup.archive.s3", raising=False)
+    monkeypatch.delitem(sys.modules, "pyetcd.backup.archive.s3_client", raising=False)
     with pytest.raises(ConfigError, match="pip install boto3"):
         parse(["--backup-dir=s3://bucket"], {})
     assert run(["snapshot", "restore", "s3://bucket", "--data-dir", str(tmp_path)]) == 1

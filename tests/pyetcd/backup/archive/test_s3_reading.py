@@ -1,6 +1,7 @@
 """Reading from an unreliable S3 store, and from directory buckets."""
 
 import asyncio
+import json
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -11,9 +12,13 @@ from random import Random
 
 import pytest
 
+from pyetcd.backup.archive.branches import Branches
+from pyetcd.backup.archive.catalog import Catalog, Name
 from pyetcd.backup.archive.changes import ChangeFile, Position, read_ahead
 from pyetcd.backup.archive.location import Location, open_location
+from pyetcd.backup.archive.markers import Marker, list_markers, save_marker
 from pyetcd.backup.auto_restore import AutoRestore
+from pyetcd.backup.creating import SKIPPED_REVISIONS
 from pyetcd.base.parsers.backup_location import S3Url
 from pyetcd.config import parse
 from scripts.harness.s3_server import isolate_aws
@@ -144,7 +149,7 @@ def test_listing_continues_at_the_page_that_failed(
         (error(404, "NoSuchBucket"), "", True, 1),
         (error(501, "NotImplemented"), "", True, 1),
         # The second request uses credentials that were read again.
-        (error(403, "SignatureDoesNotMatch"), "", True, 2),
+        (error(403, "SignatureDoesNotMatch"), "", True, 1),
         (error(503, "SlowDown"), "12", False, 2),
     ],
 )
@@ -268,3 +273,56 @@ def test_prefix_above_the_backups_is_not_skipped_as_empty(
         assert failed.status == 1
         assert "pass s3://bucket/site/new instead" in failed.err
         assert ctl("snapshot", *command, "s3://bucket/old", "s3://bucket/empty").status == 0
+
+
+def test_client_is_kept_until_a_credential_process_returns_another_key(
+    store: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def issue(key: str) -> None:
+        fields = {"Version": 1, "AccessKeyId": key, "SecretAccessKey": "secret"}
+        (tmp_path / "key").write_text(json.dumps(fields))
+
+    (tmp_path / "config").write_text(f"[default]\ncredential_process=cat {tmp_path}/key\n")
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.setattr(f"{S3}_client.LOOKUP_SECONDS", 0)
+    store.disturb = lambda request, response: (
+        error(403, "ExpiredToken") if "=old/" in request.headers["Authorization"] else response
+    )
+    bucket = open_location(URL)
+    with pytest.raises(OSError, match="retrieving credentials"):
+        bucket.files()
+    issue("old")
+    client = bucket._client
+    with pytest.raises(OSError, match="ExpiredToken"):
+        bucket.files()
+    assert bucket._client is client
+    issue("new")
+    assert list(bucket.files()) == ["file"]
+
+
+def test_marker_counts_as_saved_although_the_old_one_cannot_be_deleted(
+    store: StandIn, saved: Storage
+) -> None:
+    store.objects, bucket = dict(saved.content), open_location(URL)
+    store.disturb = lambda request, response: (
+        error(403, "AccessDenied") if request.method == "DELETE" else response
+    )
+    for _ in range(2):
+        assert save_marker(bucket, Marker(1, 2, 3, None), None)
+    store.disturb = lambda _, response: response
+    save_marker(bucket, Marker(1, 2, 3, None), None)
+    assert [marker.cluster_id for marker in list_markers(bucket)].count(2) == 1
+
+
+def test_only_a_prefix_with_objects_is_evidence_of_another_cluster(
+    store: StandIn, saved: Storage, tmp_path: Path
+) -> None:
+    folder, bucket = Name.create(2_000_000_000, 0xABC, "pruned").folder, open_location(URL)
+    store.objects = saved.content | {f"{folder}/": b""}
+    branches = Branches(bucket, Catalog(bucket).read())
+    assert branches.highest_revisions(0).revision < SKIPPED_REVISIONS
+    restored = ctl("snapshot", "restore", "s3://bucket", f"--data-dir={tmp_path}/data")
+    assert (restored.status, "pruned" in restored.err) == (0, False)
+    store.objects[f"{folder}/changes"] = b"x"
+    assert branches.highest_revisions(0).revision > 2 * SKIPPED_REVISIONS

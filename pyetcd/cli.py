@@ -25,8 +25,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn, Protocol, TypeVar
 
 from pyetcd.base.certificates.contexts import TlsError
-from pyetcd.base.system import garbage, logs
-from pyetcd.base.system.log_outputs import open_outputs
+from pyetcd.base.system import garbage, logs, process_log
 from pyetcd.base.system.memory import container_limit, keep_large_buffers, machine_memory
 from pyetcd.base.system.process import (
     end_on_signals,
@@ -116,10 +115,12 @@ def main() -> None:
     else:
         config = _read_flags(partial(parse, sys.argv[1:], os.environ))
     try:
-        outputs = open_outputs(
-            config.log_outputs, as_json=config.log_as_json, rotation=config.log_rotation
+        process_log.start(
+            config.log_package_levels,
+            config.log_outputs,
+            as_json=config.log_as_json,
+            rotation=config.log_rotation,
         )
-        logs.setup(config.log_package_levels, handlers=outputs)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         print(  # noqa: T201  (there is no log yet)
@@ -167,15 +168,15 @@ def _main_of_command(command: str, argv: list[str]) -> int:
 
     if command == "discovery":
         options = _read_flags(lambda: read_options(argv))
-        logs.setup()
+        process_log.start()
         return _run_loop(run(partial(start_discovery, options)))
     if command == "gateway":
         gateway = _read_flags(lambda: parse_gateway(argv))
-        logs.setup()
+        process_log.start()
         _log_notes(gateway.notes)
         return _run_loop(run(lambda _: TcpGateway.start(gateway)))
     config = _read_flags(lambda: parse_grpc_proxy(argv))
-    logs.setup({"*": logging.DEBUG} if config.is_debug else None)
+    process_log.start({"*": logging.DEBUG} if config.is_debug else None)
     _log_notes(config.notes)
     return _run_loop(run(lambda _: start_grpc_proxy(config)))
 
@@ -290,6 +291,8 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
     # Garbage collection is off during startup. Re-enable it if startup drags on, because a member
     # can wait for its peers for days.
     loop.call_later(LONG_START_SECONDS, gc.enable)
+    collector = garbage.FullCollector()
+    collecting = asyncio.create_task(collector.run())
 
     def stop(signum: int) -> None:
         log.log(logs.NOTICE, "received %s signal, shutting down...", signal.strsignal(signum))
@@ -310,9 +313,10 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
     finally:
         # Exempt the objects created during startup from garbage collection. Most belong to modules
         # and are never freed, so scanning them would only delay the first election or the exit.
-        gc.freeze()
+        collector.freeze()
     gc.enable()
     if isinstance(running, RepairingMember):
+        collector.follow(running.budgeted_bytes)
         duties = [
             _announce(running),
             report_status(running.explain_wait),
@@ -322,7 +326,7 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
     else:
         notify_service_manager("READY=1")
         duties = [send_signs_of_life(os.environ, None)]
-    tasks = [asyncio.create_task(duty) for duty in duties]
+    tasks = [collecting, *map(asyncio.create_task, duties)]
     while not ended.is_set():
         # On Windows, signals do not wake the event loop, so wake it periodically.
         with suppress(TimeoutError):
@@ -385,6 +389,7 @@ def die(error: BaseException) -> NoReturn:
     elif not isinstance(error, (*STARTUP_ERRORS, BadCommand, Diverged)):
         log.critical("this is a bug, or the memory is damaged", exc_info=error)
     log.critical("pyetcd must stop: %s", reason)
+    process_log.close()
     os._exit(1)
 
 

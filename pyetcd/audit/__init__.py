@@ -3,7 +3,7 @@
     classes.py   the audit classes, one of which every v3 method and v2 route declares
     log.py       turns events into JSON lines
     notices.py   derives lines for the ordinary log from the same events
-    queues.py    one bounded queue per class, and the thread that empties them
+    queues.py    one bounded queue per class, which a thread empties
     outputs.py   the files, streams or journal that the thread writes to
     http.py      observes the requests of the v2 API
     applied.py   records administrative commands as each member applies them

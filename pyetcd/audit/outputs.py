@@ -1,12 +1,12 @@
 """The destinations of audit records. Only the writer thread uses them, because they can block."""
 
 import logging
-import os
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 from pyetcd.audit.classes import Audit
-from pyetcd.base.system.log_outputs import JOURNAL, STREAMS, JournalHandler, LogFile, Rotation
+from pyetcd.base.system.line_queues import Output
+from pyetcd.base.system.log_outputs import JOURNAL, STREAMS, Journal, LogFile, Rotation, Stream
 from pyetcd.base.system.logs import NOTICE
 from pyetcd.config.audit import AuditConfig
 
@@ -16,19 +16,12 @@ _FILES: Final = 4
 _LEVELS: Final = {Audit.DENIALS: logging.WARNING, Audit.KEYS: logging.DEBUG}
 
 
-class Output(Protocol):
-    def write(self, lines: list[str]) -> int:
-        """Write the first lines, at least one, and return their number. Raises OSError."""
-
-    def close(self) -> None: ...
-
-
 def open_output(config: AuditConfig, kind: Audit) -> Output:
     """Open the output for one class of records. Raises OSError."""
     if config.output == JOURNAL:
         return _Journal(_LEVELS.get(kind, NOTICE))
     if config.output in STREAMS:
-        return _Stream(1 if config.output == "stdout" else 2)
+        return Stream(config.output)
     return _File(Path(config.output) / f"{kind.value}.log", config.max_bytes // len(Audit) >> 20)
 
 
@@ -46,27 +39,10 @@ class _File:
         self._file.close()
 
 
-class _Stream:
-    """Bypasses `sys.stdout`, whose lock a blocked write would hold while the process exits."""
-
-    def __init__(self, descriptor: int) -> None:
-        self._descriptor = descriptor
-
-    def write(self, lines: list[str]) -> int:
-        # A single line is short enough for a pipe to keep it apart from other writers' lines.
-        data = lines[0].encode()
-        while data:
-            data = data[os.write(self._descriptor, data) :]
-        return 1
-
-    def close(self) -> None:
-        """Leave the stream open, because it belongs to the process."""
-
-
 class _Journal:
     def __init__(self, level: int) -> None:
         self._level = level
-        self._journal = JournalHandler()
+        self._journal = Journal()
 
     def write(self, lines: list[str]) -> int:
         self._journal.send(lines[0], self._level)

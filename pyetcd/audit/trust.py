@@ -4,8 +4,6 @@ The last recorded state is saved, so that a change is also noticed if the member
 """
 
 import json
-import logging
-import threading
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -14,15 +12,11 @@ from typing import Final, TypeAlias
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import APPLIED, AuditLog, Sender, Target
 from pyetcd.base.certificates.tls import Certificates
-from pyetcd.base.system.files import replace_file
-
-log = logging.getLogger(__name__)
+from pyetcd.base.system.side_thread import BackgroundFile
 
 # A company's CRL can have more entries than the audit log has space for.
 MAX_RECORDS: Final = 100
 _FILE: Final = "audited-trust.json"
-# How long a stopping member waits for a slow disk
-_STOP_SECONDS: Final = 1.0
 
 # The CAs' subjects by fingerprint, or "" by serial number
 _Entries: TypeAlias = Mapping[str, str]
@@ -32,10 +26,8 @@ class TrustAudit:
     def __init__(self, audit: AuditLog, directory: Path | None) -> None:
         """Without a `directory` for the saved state, each start records everything as new."""
         self._audit = audit
-        self._path = directory and directory / _FILE
-        self._recorded = _read(self._path) if self._path else {}
-        self._saving: threading.Thread | None = None
-        self._save_lock = threading.Lock()
+        self._file = BackgroundFile(directory / _FILE) if directory else None
+        self._recorded = _read(directory / _FILE) if directory else {}
 
     def watch(self, certificates: Certificates) -> None:
         """Record what has changed on a port, now and from now on."""
@@ -43,8 +35,8 @@ class TrustAudit:
         self._compare(certificates)
 
     def stop(self) -> None:
-        if self._saving is not None:
-            self._saving.join(_STOP_SECONDS)
+        if self._file is not None:
+            self._file.stop()
 
     def _compare(self, certificates: Certificates) -> None:
         port, checks, before = certificates.port, certificates.connections.checks, self._recorded
@@ -59,12 +51,8 @@ class TrustAudit:
                 self._record(adding, port, field, current, earlier)
                 self._record(removing, port, field, earlier, current)
                 self._recorded = self._recorded | {f"{port} {field}": current}
-        if self._path and self._recorded is not before:
-            # In a thread, because the disk may hang.
-            self._saving = threading.Thread(
-                target=self._save, args=(self._path,), name="save-trust", daemon=True
-            )
-            self._saving.start()
+        if self._file is not None and self._recorded is not before:
+            self._file.save(json.dumps(self._recorded).encode())
 
     def _record(self, method: str, port: str, field: str, found: _Entries, other: _Entries) -> None:
         """Record the entries that `other` lacks."""
@@ -76,13 +64,6 @@ class TrustAudit:
             targets.append({"port": port, "omitted": len(names) - MAX_RECORDS})
         if targets:
             self._audit.event(Audit.ADMIN, method, Sender(), targets).finish(APPLIED)
-
-    def _save(self, path: Path) -> None:
-        with self._save_lock:
-            try:
-                replace_file(path, json.dumps(self._recorded).encode())
-            except OSError as error:
-                log.warning("cannot write %s: %s", path, error.strerror)
 
 
 def _read(path: Path) -> dict[str, _Entries]:

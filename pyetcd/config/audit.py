@@ -4,9 +4,8 @@ import os
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pyetcd.base.system.log_outputs import STREAMS
 from pyetcd.config.command_line import ConfigError, Settings
-from pyetcd.config.logging import output_named, read_log_outputs
+from pyetcd.config.logging import output_named
 from pyetcd.config.security import IN_MEMORY
 
 # Log files are rotated at whole MiB, and the audit log needs three for each of its five classes.
@@ -33,11 +32,6 @@ def read_audit(settings: Settings, data_dir: Path) -> AuditConfig | None:
         raise ConfigError(f"--audit-log-max-bytes {max_bytes} is too small; set at least 16MiB")
     default = "stdout" if str(data_dir) == IN_MEMORY else str(data_dir / AUDIT_DIRECTORY)
     output = output_named(settings.text("audit-log-output")) or default
-    if output in STREAMS and output in read_log_outputs(settings):
-        settings.warn(
-            f"the audit log shares {output} with the ordinary log, which blocks the member if"
-            " nothing reads it; set --audit-log-output to a directory or to the other stream"
-        )
     reads = _prefixes(settings, "audit-key-prefixes")
     return AuditConfig(
         output,

@@ -28,6 +28,7 @@ from pyetcd.monitoring.cluster_health import ClusterHealth
 from pyetcd.monitoring.disk_probes import ScrapeProbes
 from pyetcd.monitoring.full_disks import FullDisks
 from pyetcd.monitoring.health_checks import HealthChecks
+from pyetcd.monitoring.log_metrics import log_metrics
 from pyetcd.monitoring.metric import Collect, Metric, counters, gauge
 from pyetcd.monitoring.metrics import server_metrics
 from pyetcd.monitoring.pages import Pages
@@ -177,6 +178,7 @@ def assemble(
     def metrics() -> Iterator[Metric]:
         yield from host_metrics()
         yield _refusals(server, listeners)
+        yield from log_metrics()
         yield from audit.metrics()
         if backups is not None:
             yield from backups.metrics()
@@ -219,9 +221,11 @@ def assemble(
     # The background work
     if (limit := environment.memory_limit) is not None:
         read_limit = limit if callable(limit) else lambda: limit
-        MemoryGuard(
+        guard = MemoryGuard(
             server, config, listeners.budget, read_limit, environment.machine_memory
-        ).start()
+        )
+        guard.start()
+        stack.callback(guard.stop)
     backups: ScheduledBackups | None = None
     if config.backups is not None:
         # Import lazily, so that members without backups start faster.

@@ -55,6 +55,15 @@ class RepairingMember:
         """Return the index of the last applied entry, or 0 while the member is starting."""
         return 0 if self.member is None else self.member.server.raft_index
 
+    def budgeted_bytes(self) -> int:
+        """Return the size of the data, the history and the Raft log in memory."""
+        if self.member is None:
+            return 0
+        server = self.member.server
+        return (
+            server.budget.size + server.budget.history_size + server.node.core.unsnapshotted_bytes
+        )
+
     def explain_wait(self) -> str:
         """Return what the member is waiting for while it starts, or "" once it has started."""
         return self._explain_wait()

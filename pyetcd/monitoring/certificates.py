@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from pyetcd.base.certificates.tls import Certificates
-from pyetcd.monitoring.metric import Metric, gauges
+from pyetcd.monitoring.metric import Metric, gauge, gauges
 
 
 def certificate_metrics(*ports: Certificates) -> Iterator[Metric]:
@@ -14,6 +14,11 @@ def certificate_metrics(*ports: Certificates) -> Iterator[Metric]:
         "When the first certificate in a file expires, in seconds since 1970.",
         ("file",),
         [((path,), expiry.at.timestamp()) for path, expiry in sorted(expiries.items())],
+    )
+    yield gauge(
+        "pyetcd_certificate_reload_failing",
+        "1 if changed certificates are unusable, or if reading them or a CRL hangs.",
+        any(port.is_reload_failing for port in ports),
     )
     lists = [(port.port, port.revocations) for port in ports if port.revocations is not None]
     if lists:

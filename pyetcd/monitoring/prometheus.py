@@ -1,12 +1,10 @@
 """Serves `/metrics` in the Prometheus text format."""
 
-import sys
 from collections.abc import Callable, Iterator
-from importlib import import_module
-from threading import Thread
 from typing import Final
 
 from pyetcd.base.scheduler import CallLater
+from pyetcd.base.system.side_thread import BackgroundImport
 from pyetcd.http import Request
 from pyetcd.monitoring.metric import Collect, Metric, counters, gauge
 
@@ -30,8 +28,7 @@ class MetricsPage:
         self._functions = functions
         self._waiting: list[Request] = []
         self._answered = 0
-        # Imports `_WRITER` in the background, so that the event loop is not blocked for 50 ms.
-        self._importing: Thread | None = None
+        self._import = BackgroundImport(_WRITER)
 
     def get(self, request: Request) -> None:
         """Serve the metrics regardless of the HTTP method, as etcd does.
@@ -44,10 +41,7 @@ class MetricsPage:
             self._call_later(0, self._answer)
 
     def _answer(self) -> None:
-        if self._importing is None and _WRITER not in sys.modules:
-            self._importing = Thread(target=import_module, args=(_WRITER,), daemon=True)
-            self._importing.start()
-        if self._importing is not None and self._importing.is_alive():
+        if not self._import.is_done():
             self._call_later(_PAUSE_SECONDS, self._answer)
             return
         waiting, self._waiting = self._waiting, []

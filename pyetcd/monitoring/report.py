@@ -70,6 +70,7 @@ class Report:
     # The certificate file that expires first
     certificate: str = ""
     certificate_expiry: float = 0.0
+    is_reload_failing: bool = False
     # A summary of each port's revoked certificates; "" from release 1.4 and earlier
     client_crl: str = ""
     peer_crl: str = ""
@@ -94,6 +95,7 @@ class Report:
     is_pruning_failing: bool = False
     # If only one API requires a login, the text from `open_access.py` about the other one
     open_api: str = ""
+    is_log_failing: bool = False
     is_audit_failing: bool = False
     # How many audit records were dropped since the start, and when the last one was
     audit_drops: int = 0
@@ -159,7 +161,7 @@ def _is_valid_item(name: str, item: object) -> bool:
 class Reporter:
     server: MemberServer
     alarms: OwnedAlarms
-    # The source of the status of certificates, backups and the audit log
+    # The source of the status of certificates, backups and both logs
     metrics: Collect
     open_api: Callable[[], str] = str
 
@@ -225,6 +227,7 @@ class Reporter:
             waits_for_votes=True,
             certificate=certificate,
             certificate_expiry=float(expiry),
+            is_reload_failing=bool(total("certificate_reload_failing")),
             client_crl=crls.get("client", "none revoked"),
             peer_crl=crls.get("peer", "none revoked"),
             unusable_crls=[port for (port,), is_unusable in unusable_crls if is_unusable],
@@ -243,6 +246,7 @@ class Reporter:
             ),
             is_pruning_failing=bool(backup("deletion_failing")),
             open_api=self.open_api(),
+            is_log_failing=bool(total("log_output_failing")),
             is_audit_failing=bool(total("audit_output_failing")),
             audit_drops=int(total("audit_dropped_records_total")),
             audit_drop_time=total("audit_last_drop_timestamp_seconds"),

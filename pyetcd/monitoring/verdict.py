@@ -26,6 +26,8 @@ _FIRST_BACKUP_SECONDS: Final = 600
 # The fraction of the memory limit at which to warn, shortly before `MemoryGuard` intervenes
 _MEMORY_SHARE: Final = 0.7
 _SLOW_DISK_SECONDS: Final = 0.1
+# About the most by which one commit advances cluster time
+_LATE_EXPIRY_SECONDS: Final = 0.6
 _SKEW_SECONDS: Final = 1.0
 # How long a dropped audit record causes a warning
 _AUDIT_DROP_SECONDS: Final = 60
@@ -99,7 +101,7 @@ def judge(own: Report, members: Sequence[Observed], *, is_from_init: bool = Fals
                 found += _replication_issues(member, quorum, labels)
         if member.report is not None:
             found += [*_resource_issues(name, member.report), *_backup_issues(name, member.report)]
-            found += _audit_issues(name, member.report)
+            found += _log_issues(name, member.report)
         issues += [issue._replace(member=name) for issue in found]
     issues += _relay_issues(quorum.links, labels)
     if "NOSPACE" not in newest.alarms:
@@ -278,6 +280,8 @@ def _storage_issues(member: Observed, quorum: Quorum) -> Iterator[Issue]:
             text = f"The disk of {name} is slow: a write takes {report.disk_seconds * 1000:.0f} ms."
             if member.id in quorum.too_slow and len(quorum.voters) > 1 and not member.is_learner:
                 text += " That is too long to elect a new leader until all members are upgraded."
+            if report.disk_seconds > _LATE_EXPIRY_SECONDS and not member.is_learner:
+                text += " While commits take this long, leases and TTLs expire late."
             remedy = "Stop other heavy writers on it, or move --wal-dir to a faster disk."
             yield Issue(WARNING, "slow_disk", text, remedy)
 
@@ -376,6 +380,10 @@ def _memory_issue(name: str, report: Report) -> Issue:
 def _resource_issues(name: str, report: Report) -> Iterator[Issue]:
     if report.memory_bytes > _MEMORY_SHARE * report.memory_limit > 0:
         yield _memory_issue(name, report)
+    if report.is_reload_failing:
+        text = f"{name} cannot reload its certificates or CRLs, so it still uses the earlier ones."
+        remedy = "Check the files and their disk; the member's log gives the reason."
+        yield Issue(WARNING, "certificate_reload", text, remedy)
     left = report.certificate_expiry - report.now
     if report.certificate and left < _CERTIFICATE_SECONDS:
         yield Issue(
@@ -430,7 +438,10 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
         yield Issue(WARNING, "backup_space", text, remedy)
 
 
-def _audit_issues(name: str, report: Report) -> Iterator[Issue]:
+def _log_issues(name: str, report: Report) -> Iterator[Issue]:
+    if report.is_log_failing:
+        remedy = "Check the disk or the program that receives its --log-outputs, by default stderr."
+        yield Issue(WARNING, "log", f"{name} cannot write its log.", remedy)
     dropped = f"has dropped {report.audit_drops} audit records since it started"
     if report.is_audit_failing:
         text = (

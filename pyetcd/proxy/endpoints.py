@@ -10,11 +10,13 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
 from typing import Final, TypeAlias
 
 from pyetcd.base.parsers.urls import UrlError, Urls, parse_urls
 from pyetcd.base.system.logs import NOTICE
+from pyetcd.base.system.side_thread import SideThread
 from pyetcd.member.bootstrap.remote import Network, first_cluster
 from pyetcd.proxy.cluster_file import ClusterFile
 
@@ -119,6 +121,7 @@ class MemberEndpoints(Endpoints):
     file: ClusterFile
     # Whether the last refresh failed. Repeated failures are logged only at debug level.
     _refresh_failed: bool = field(default=False, init=False)
+    _thread: SideThread = field(default_factory=lambda: SideThread("cluster-file"), init=False)
 
     async def refresh(self) -> None:
         cluster = await first_cluster(
@@ -132,16 +135,18 @@ class MemberEndpoints(Endpoints):
             return
         client_urls = sorted({url for member in cluster.members for url in member.client_urls})
         peer_urls = sorted({url for member in cluster.members for url in member.peer_urls})
-        self._store(tuple(_usable(peer_urls)))
         self.update(client_urls)
+        await self._store(tuple(_usable(peer_urls)))
 
-    def _store(self, peer_urls: Urls) -> None:
+    async def _store(self, peer_urls: Urls) -> None:
         if not peer_urls or peer_urls == self.peer_urls:
             return
         try:
-            self.file.write(peer_urls)
+            async with asyncio.timeout(LIST_SECONDS):
+                await self._thread.run(partial(self.file.write, peer_urls))
         except OSError as error:
-            log.warning("error on updating clusterfile %s: %s", self.file.path, error)
+            reason = str(error) or "the disk does not respond"
+            log.warning("error on updating clusterfile %s: %s", self.file.path, reason)
         log.log(
             NOTICE,
             "updated peer urls in cluster file from [%s] to [%s]",

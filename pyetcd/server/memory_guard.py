@@ -69,6 +69,9 @@ class MemoryGuard:
         self._budget.listeners.insert(0, self._on_update)
         self._budget.periodic.append(self._on_timer)
 
+    def stop(self) -> None:
+        self._initial.stop()
+
     # --------------------------------------------------------------------------------- the plan
 
     def _follow_limit(self) -> None:

@@ -1,16 +1,22 @@
 """Serves the web UI's files, with security headers that block code injection."""
 
+import asyncio
 import json
 import pkgutil
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, field
+from functools import partial
 from typing import Final
 
+from pyetcd.base.system.side_thread import SideThread
+from pyetcd.base.tasks import Tasks
 from pyetcd.http import Request, not_found, redirect
 
 # Valid file names. The pattern cannot match "..", so requests cannot escape the `static` directory.
 _FILE_NAME: Final = r"(?:[a-z0-9_-]+/)*[a-z0-9_-]+\.([a-z0-9]+)"
+# How long a request waits for the disk
+_READ_SECONDS: Final = 30.0
 _MEDIA_TYPES: Final = {
     "css": b"text/css; charset=utf-8",
     "html": b"text/html; charset=utf-8",
@@ -47,6 +53,10 @@ class Files:
     has_buttons: bool = False
     # What the page needs to know if the server is `pyetcdctl ui`; see `pyetcd/ctl/local_ui`
     local_server: Mapping[str, object] | None = None
+    # The files that have been read, by name
+    _bodies: dict[str, bytes] = field(default_factory=dict, init=False)
+    _thread: SideThread = field(default_factory=lambda: SideThread("ui"), init=False)
+    _reads: Tasks = field(default_factory=Tasks, init=False)
 
     def add_slash(self, request: Request) -> None:
         """Redirect `/ui` to `/ui/`, so that relative links resolve correctly."""
@@ -70,19 +80,33 @@ class Files:
         media_type = _MEDIA_TYPES.get(found[1]) if found else None
         if media_type is None:
             not_found(request)
-            return
+        elif name in self._bodies:
+            self._send(request, name, media_type)
+        else:
+            _ = self._reads.spawn(self._read(request, name, media_type))
+
+    async def _read(self, request: Request, name: str, media_type: bytes) -> None:
+        # Unlike `open`, `get_data` also works when pyetcd is bundled into one executable.
+        read = partial(pkgutil.get_data, "pyetcd.ui", f"static/{name}")
         try:
-            # Unlike `open`, `get_data` also works when pyetcd is bundled into one executable.
-            body = pkgutil.get_data("pyetcd.ui", f"static/{name}")
+            async with asyncio.timeout(_READ_SECONDS):
+                body = await self._thread.run(read)
+        except (TimeoutError, RuntimeError):
+            request.respond(503, b"")
+            return
         except OSError:
             body = None
         if body is None:
             not_found(request)
-            return
+        else:
+            self._bodies[name] = body
+            self._send(request, name, media_type)
+
+    def _send(self, request: Request, name: str, media_type: bytes) -> None:
         head = _HEAD % media_type
         if name == "index.html":
             head += _POLICY % " ".join(("'self'", *map(_source, self.member_urls()))).encode()
-        request.respond(200, head, body)
+        request.respond(200, head, self._bodies[name])
 
 
 def _source(url: str) -> str:

@@ -34,8 +34,9 @@ P = TypeVar("P", bound=asyncio.Protocol)
 T = TypeVar("T")
 Attempt: TypeAlias = Callable[[], Coroutine[None, None, T]]
 
-# The DNS lookups in progress, by host name, or by address for reverse lookups.
-_lookups: Final[dict[str, Future[list[Any]]]] = {}
+# The callers of each DNS lookup in progress, by host name, or by address for reverse lookups.
+_lookups: Final[dict[str, set[Future[list[Any]]]]] = {}
+_lookups_lock: Final = threading.Lock()
 
 
 class StepTimeout(TimeoutError):
@@ -188,6 +189,10 @@ async def race(
         for task in tasks:
             task.cancel()
             task.add_done_callback(clean_up)
+        # The error's traceback refers to this frame, which must not refer back to the failed task.
+        if tasks:
+            del task
+        tasks, latest, done = [], {}, set()
 
 
 async def _connect(
@@ -223,7 +228,7 @@ async def look_up(host: str) -> list[str]:
             return [host]
     resolve = partial(socket.getaddrinfo, host, None, type=socket.SOCK_STREAM)
     try:
-        found = await asyncio.wrap_future(_start_lookup(host, resolve))
+        found = await _share_lookup(host, resolve)
     except socket.gaierror:
         if not host.endswith("."):
             raise
@@ -240,35 +245,45 @@ async def look_up(host: str) -> list[str]:
 async def look_up_names(address: str) -> list[str]:
     """Return the host names of an IP address, through a reverse lookup. Raises OSError."""
     resolve = partial(socket.gethostbyaddr, address)
-    name, aliases, _ = await asyncio.wrap_future(_start_lookup(address, resolve))
+    name, aliases, _ = await _share_lookup(address, resolve)
     return [name, *aliases]
 
 
-def _start_lookup(host: str, resolve: Callable[[], Sequence[Any]]) -> Future[list[Any]]:
-    """Return a future for the host's DNS lookup, starting one unless it is already in progress.
+async def _share_lookup(host: str, resolve: Callable[[], Sequence[Any]]) -> list[Any]:
+    """Return the result of the host's DNS lookup, starting one unless it is already in progress.
 
     Each name gets its own thread because a lookup cannot be cancelled: in the event loop's small
     thread pool, repeated lookups of one slow name would pile up and delay all other names.
     """
-    new: Future[list[Any]] = Future()
-    new.set_running_or_notify_cancel()  # stops one caller from cancelling a shared lookup
-
-    def run() -> None:
-        try:
+    result: Future[list[Any]] = Future()
+    with _lookups_lock:
+        if host not in _lookups:
+            lookup = partial(_run_lookup, host, resolve)
             try:
-                found = resolve()
-            finally:
-                del _lookups[host]
-        except Exception as error:
-            new.set_exception(error)
-        else:
-            new.set_result(list(found))
+                threading.Thread(target=lookup, name="raft-dns", daemon=True).start()
+            except RuntimeError as error:
+                raise OSError(f"cannot look up {host}: {error}") from None
+        waiting = _lookups.setdefault(host, set())
+        waiting.add(result)
+    try:
+        return await asyncio.wrap_future(result)
+    finally:
+        # A hung lookup must not accumulate the callers that have given up.
+        with _lookups_lock:
+            waiting.discard(result)
+        del result  # An error would form a reference cycle with it.
 
-    lookup = _lookups.setdefault(host, new)
-    if lookup is new:
-        try:
-            threading.Thread(target=run, name="raft-dns", daemon=True).start()
-        except RuntimeError as error:
-            del _lookups[host]
-            new.set_exception(OSError(f"cannot look up {host}: {error}"))
-    return lookup
+
+def _run_lookup(host: str, resolve: Callable[[], Sequence[Any]]) -> None:
+    outcome: Sequence[Any] | Exception
+    try:
+        outcome = resolve()
+    except Exception as error:
+        outcome = error.with_traceback(None)
+    with _lookups_lock:
+        waiting = list(_lookups.pop(host))
+    for result in filter(Future.set_running_or_notify_cancel, waiting):
+        if isinstance(outcome, Exception):
+            result.set_exception(outcome)
+        else:
+            result.set_result(list(outcome))

@@ -34,7 +34,7 @@ TOPICS = {
     "Backups": r"pyetcd_backup",
     "Certificates, users and the audit log": r"pyetcd_(certificate|crl|audit)|etcd_debugging_auth",
     "Identity and versions": r"etcd_server_(id|version|feature)|etcd_cluster_version",
-    "Process": r"process_|promhttp_|os_fd|etcd_server_file_descriptors",
+    "Process": r"process_|pyetcd_log_|promhttp_|os_fd|etcd_server_file_descriptors",
     "The v2 API": r"etcd_(debugging_)?store|etcd_http",
     "Proxies": r"etcd_proxy",
 }
@@ -87,7 +87,8 @@ def _collect() -> list[Metric | Histogram]:
             build_opener(ProxyHandler({})).open(f"{member.url}/metrics").close()
     # Stand-ins are simpler than a proxy, and than a port with certificates and a CRL.
     crl = SimpleNamespace(checksum="", serials=(), problem="")
-    found += certificate_metrics(SimpleNamespace(expiries={}, port="", revocations=crl))
+    port = SimpleNamespace(expiries={}, port="", revocations=crl, is_reload_failing=False)
+    found += certificate_metrics(port)
     found += proxy_metrics(Counts(), SimpleNamespace(available=list, count=0))
     for family in ProcessCollector(registry=None).collect():
         found.append(Metric(family.type, family.samples[0].name, family.documentation, (), ()))

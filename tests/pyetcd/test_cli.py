@@ -217,6 +217,7 @@ def test_garbage_collector_skips_objects_loaded_at_startup():
 
 def test_running_member_collects_garbage_as_its_log_grows(monkeypatch):
     member = create_autospec(RepairingMember, instance=True)
+    member.budgeted_bytes.return_value = 0
     sources = []
 
     async def start(on_end):

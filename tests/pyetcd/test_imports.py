@@ -30,7 +30,7 @@ OTHERS = {
     "jwt",
     "prometheus_client",
     "pickle",
-    "pyetcd.client",
+    "pyetcd.client.endpoints",
     "pyetcd.ctl",
     "pyetcd.backup.archive",
     "pyetcd.backup.backup",

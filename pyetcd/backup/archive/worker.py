@@ -2,13 +2,12 @@
 
 import asyncio
 import logging
-import threading
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol, TypeVar
 
 from pyetcd.backup.errors import BackupError, NotEnoughSpace
+from pyetcd.base.system.side_thread import SideThread
 from pyetcd.moved import logger_name
 from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.server.server import MemberServer
@@ -32,57 +31,20 @@ class Worker(Protocol):
 
 
 class ThreadWorker:
-    """Implements `Worker` with daemon threads, since a hung executor would block process exit."""
+    """Implements `Worker` with a thread."""
 
     def __init__(self) -> None:
-        self._thread: threading.Thread | None = None
-        # Held until a job finishes, even if its caller has stopped waiting
-        self._busy = asyncio.Lock()
+        self._thread = SideThread("backup")
 
     async def run(self, job: Callable[[], T]) -> T:
-        loop = asyncio.get_running_loop()
-        done: asyncio.Future[T] = loop.create_future()
-
-        def finish(set_outcome: Callable[[], None]) -> None:
-            self._busy.release()
-            if not done.done():
-                set_outcome()
-
-        def work() -> None:
-            try:
-                outcome = partial(done.set_result, job())
-            except BaseException as error:
-                outcome = partial(done.set_exception, error)
-            with suppress(RuntimeError):  # The loop is closed, so there is no waiter.
-                loop.call_soon_threadsafe(finish, outcome)
-
         try:
             async with asyncio.timeout(TIMEOUT_SECONDS):
-                await self._busy.acquire()
-                try:
-                    self._start(work)
-                except RuntimeError:  # The process cannot start another thread.
-                    self._busy.release()
-                    raise
-                return await done
+                return await self._thread.run(job)
         except TimeoutError:
             raise BackupError("the storage does not respond") from None
 
     def clean_up(self, job: Callable[[], object]) -> None:
-        self._start(job)
-
-    def _start(self, job: Callable[[], object]) -> None:
-        previous = self._thread
-
-        def work() -> None:
-            if previous is not None:
-                previous.join()
-            with suppress(OSError):
-                job()
-
-        thread = threading.Thread(target=work, name="backup", daemon=True)
-        thread.start()
-        self._thread = thread
+        self._thread.submit(job)
 
 
 class Failures:

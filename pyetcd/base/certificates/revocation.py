@@ -8,19 +8,14 @@ predecessor. A member saves its revocations in its data directory, so this also 
 import hashlib
 import json
 import logging
-import threading
 from collections.abc import Collection, Iterable
 from pathlib import Path
-from typing import Final
 
 from pyetcd.base.certificates.crl_file import CrlFile, Source, Sources, read_crl_file
-from pyetcd.base.system.files import replace_file
+from pyetcd.base.system.side_thread import BackgroundFile
 from pyetcd.moved import logger_name
 
 log = logging.getLogger(logger_name(__name__))
-
-# How long a stopping member waits for a slow disk to save the revocations
-_STOP_SECONDS: Final = 1.0
 
 
 class Revocations:
@@ -32,12 +27,10 @@ class Revocations:
     """
 
     def __init__(self, flag: str, path: str, saved: Path | None = None) -> None:
-        """Read the file `saved`, if it exists. Call `load` to read the CRL file at `path`."""
+        """Read the file `saved`, if it exists. The CRL file at `path` is not read yet."""
         self._label = f"{flag} {path}"
         self._path = path
-        self._saved = saved
-        self._saving: threading.Thread | None = None
-        self._save_lock = threading.Lock()
+        self._saved = BackgroundFile(saved) if saved is not None else None
         # The revocations in effect, or None if no list has ever been read
         self._sources = _read_saved(saved) if saved is not None else None
         self.serials: frozenset[int] = frozenset()
@@ -48,18 +41,23 @@ class Revocations:
         self.is_unreadable = False
         self._adopt(self._sources)
 
-    def load(self, known_issuers: Collection[str]) -> None:
-        """Read the file. Raises ValueError if it is unusable and no earlier list is known.
+    def read(self) -> CrlFile | str:
+        """Return the file's content, or why it is unusable. Blocks, and may run in any thread."""
+        try:
+            return read_crl_file(self._path)
+        except ValueError as error:
+            return str(error)
+
+    def load(self, file: CrlFile | str, known_issuers: Collection[str]) -> None:
+        """Apply what was read. Raises ValueError if it is unusable and no earlier list is known.
 
         `known_issuers` has the names and key identifiers of the CAs that the port uses.
         """
-        try:
-            file = read_crl_file(self._path)
-        except ValueError as error:
+        if isinstance(file, str):
             if self._sources is None:
-                raise
+                raise ValueError(file)
             self.is_unreadable = True
-            self._report(f"{error}. Until then, the previous list stays in effect")
+            self._report(f"{file}. Until then, the previous list stays in effect")
             return
         self.is_unreadable = False
         earlier, before, anchors = self._sources or {}, self.serials, tuple(sorted(known_issuers))
@@ -88,14 +86,17 @@ class Revocations:
     def save(self) -> None:
         """Start saving the revocations in a thread, because the disk may hang."""
         if self._saved is not None:
-            self._saving = threading.Thread(
-                target=self._write, args=(self._saved,), name="save-crl", daemon=True
-            )
-            self._saving.start()
+            lists: dict[Source, list[str]] = {}
+            for (serial, _), source in (self._sources or {}).items():
+                lists.setdefault(source, []).append(f"{serial:x}")
+            content = [
+                {**source._asdict(), "serials": serials} for source, serials in lists.items()
+            ]
+            self._saved.save(json.dumps(content).encode())
 
     def stop(self) -> None:
-        if self._saving is not None:
-            self._saving.join(_STOP_SECONDS)
+        if self._saved is not None:
+            self._saved.stop()
 
     def _adopt(self, sources: Sources | None) -> None:
         self._sources, self.serials = sources, frozenset(serial for serial, _ in sources or ())
@@ -105,21 +106,6 @@ class Revocations:
         if problem and problem != self.problem:
             log.warning("%s: %s", self._label, problem)
         self.problem = problem
-
-    def _write(self, path: Path) -> None:
-        with self._save_lock:
-            lists: dict[Source, list[str]] = {}
-            for (serial, _), source in (self._sources or {}).items():
-                lists.setdefault(source, []).append(f"{serial:x}")
-            content = [
-                {**source._asdict(), "serials": serials} for source, serials in lists.items()
-            ]
-            try:
-                replace_file(path, json.dumps(content).encode())
-            except FileNotFoundError:
-                pass  # The member has no data yet. It saves again once it starts serving.
-            except OSError as error:
-                log.warning("%s: cannot save a copy in %s: %s", self._label, path, error.strerror)
 
 
 def _is_lifted(source: Source, file: CrlFile, known_issuers: Collection[str]) -> bool:

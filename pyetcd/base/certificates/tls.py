@@ -7,9 +7,11 @@ logged.
 """
 
 import asyncio
+import encodings.idna  # noqa: F401  (or the first outgoing handshake would read it from disk)
 import logging
 import ssl
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import chain
 from pathlib import Path
@@ -23,6 +25,7 @@ from pyetcd.base.certificates.expiry import Expiry, read_expiry
 from pyetcd.base.certificates.files import FileState, TlsFiles, file_state
 from pyetcd.base.certificates.parsing import identities_in, parse_certificates, read_common_name
 from pyetcd.base.certificates.pem import read_certificates, read_pem
+from pyetcd.base.certificates.reload import Adopt, Reload
 from pyetcd.base.certificates.revocation import Revocations
 from pyetcd.base.certificates.self_signed import create_if_needed
 from pyetcd.base.certificates.weakness import REFUSED, Weakness, describe, weaknesses_of
@@ -31,6 +34,8 @@ from pyetcd.moved import logger_name
 log = logging.getLogger(logger_name(__name__))
 
 RENEW_SECONDS: Final = 1.0
+# How long one group of files may delay the other, and the closing of revoked connections
+_READ_SECONDS: Final = 1.0
 # Interval between warnings about certificates that expire soon.
 REMIND_SECONDS: Final = 86400.0
 
@@ -81,6 +86,7 @@ class Certificates:
     1. `server` is None if no server certificate is configured.
     2. A context is replaced only if the certificates and keys are valid and match each other.
     3. The CRL is loaded independently of them, so that neither can hold up the other.
+    4. The `_read` methods block, and change nothing. Once started, they run in threads.
     """
 
     def __init__(self, files: TlsFiles, directory: Path | None = None) -> None:
@@ -106,10 +112,12 @@ class Certificates:
         if files.crl_file:
             saved = directory and directory / f"revoked-{files.port}s.json"
             self.revocations = Revocations(files.crl_flag, files.crl_file, saved)
-        self._crl_state: FileState = None
-        self._timer: asyncio.TimerHandle | None = None
-        # The last reload error, kept to avoid logging it repeatedly
-        self._logged_error = ""
+        # The state of the CRL file and the issuers, when the CRL was last loaded
+        self._crl_state: tuple[FileState, set[str]] | None = None
+        self._polling: asyncio.Task[None] | None = None
+        self._reloads = [Reload("certificates", self._read_contexts)]
+        if files.crl_file:
+            self._reloads.append(Reload("revocations", self._read_revocations))
         # Contexts for outgoing connections, keyed by the ALPN protocol they offer, or "" for none
         self._clients: dict[str, ssl.SSLContext] = {}
         # The earliest expiry in each certificate file in use, keyed by path.
@@ -117,12 +125,17 @@ class Certificates:
         self._reminded_at = 0.0
         # The context for incoming connections, updated in place because listeners hold on to it.
         self.server = None if files.is_empty else _NewestContext(files)
-        self._state = _state_of(files)
+        self._state: list[FileState] | None = None
         # Skip loading if no files are configured: there is nothing to validate, and loading the
         # system's CAs would take a third of a member's startup time.
         if files.named():
-            self._load()
-            self._load_revocations()
+            for read in (self._read_contexts, self._read_revocations):
+                if adopt := read():
+                    adopt()
+
+    @property
+    def is_reload_failing(self) -> bool:
+        return any(reload.is_failing for reload in self._reloads)
 
     def client(self, protocol: str = "") -> ssl.SSLContext:
         """Return the context for a new outgoing connection, optionally offering an ALPN protocol.
@@ -132,11 +145,7 @@ class Certificates:
         clients as the user with that name.
         """
         if protocol not in self._clients:
-            context = self._client_context(self._tolerated)
-            if protocol:
-                _refuse_common_name(self._files)
-                context.set_alpn_protocols([protocol])
-            self._clients[protocol] = context
+            self._clients[protocol] = self._client_context(self._tolerated, protocol)
         return self._clients[protocol]
 
     def start(self) -> None:
@@ -144,84 +153,72 @@ class Certificates:
         if self._files.named():
             loop = asyncio.get_running_loop()
             self._reminded_at = loop.time()
-            self._schedule(loop)
+            self._polling = loop.create_task(self._poll())
         if self.revocations is not None:
             self.revocations.save()
 
     def stop(self) -> None:
         if self.revocations is not None:
             self.revocations.stop()
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        if self._polling is not None:
+            self._polling.cancel()
+            self._polling = None
+        for reload in self._reloads:
+            reload.stop()
 
     def renew(self) -> None:
-        """Load the files that have changed."""
-        issuers = self._issuers
-        self._renew_contexts()
-        revocations = self.revocations
-        if revocations is not None and (
-            revocations.is_unreadable
-            or self._issuers != issuers
-            or file_state(self._files.crl_file) != self._crl_state
-        ):
-            self._load_revocations()
-            if not revocations.is_unreadable:
+        """Load the files that have changed at once, blocking the caller."""
+        for reload in self._reloads:
+            reload.run_blocking()
+
+    def _read_revocations(self) -> Adopt | None:
+        """Read a changed CRL. Adopting the first one raises TlsError if it is unusable."""
+        files, revocations = self._files, self.revocations
+        state = file_state(files.crl_file), self._issuers
+        if revocations is None or (state == self._crl_state and not revocations.is_unreadable):
+            return None
+        content = revocations.read()
+
+        def adopt() -> None:
+            try:
+                revocations.load(content, self._issuers)
+            except ValueError as error:
+                raise TlsError(f"{files.crl_flag} {files.crl_file}: {error}") from None
+            if revocations.serials != self.connections.checks.revoked:
+                self._change_checks(revoked=revocations.serials)
+            if self._crl_state is not None and not revocations.is_unreadable:
                 revocations.save()
                 count = len(revocations.serials)
-                log.info("loaded the CRL %s; revoked certificates: %d", self._files.crl_file, count)
+                log.info("loaded the CRL %s; revoked certificates: %d", files.crl_file, count)
+            self._crl_state = state
 
-    def _renew_contexts(self) -> None:
-        state = _state_of(self._files)
-        if state == self._state:
-            return
-        try:
-            self._load()
-        except TlsError as error:
-            # Keep the old `_state` so that the next check retries: a rotation may be in progress.
-            if str(error) != self._logged_error:
-                self._logged_error = str(error)
-                log.warning("cannot use the new certificates, keeping the old ones: %s", error)
-            return
-        self._state = state
-        self._logged_error = ""
-        users = "members" if self._files.prefix else "clients"
-        log.info("loaded the new certificates for %s: %s", users, self._files)
-
-    def _load_revocations(self) -> None:
-        """Read the CRL, if any. Raises TlsError if it is unusable and there is no earlier one."""
-        if self.revocations is None:
-            return
-        files = self._files
-        self._crl_state = file_state(files.crl_file)
-        try:
-            self.revocations.load(self._issuers)
-        except ValueError as error:
-            raise TlsError(f"{files.crl_flag} {files.crl_file}: {error}") from None
-        if self.revocations.serials != self.connections.checks.revoked:
-            self._change_checks(revoked=self.revocations.serials)
+        return adopt
 
     def _change_checks(self, **changes: Any) -> None:
         self.connections.checks = self.connections.checks._replace(**changes)
         self._needs_recheck = True
         self.on_change()
 
-    def _load(self) -> None:
-        """Replace both contexts, or raise TlsError and replace neither."""
-        files = self._files
+    def _read_contexts(self) -> Adopt | None:
+        """Build new contexts if the files have changed. Raises TlsError."""
+        files, state = self._files, _state_of(self._files)
+        if state == self._state or not files.named():
+            return None
         encoded = {path: read_certificates(path) for _, path in files.with_certificates()}
         parsed = {path: parse_certificates(content) for path, content in encoded.items()}
         weaknesses = {path: weaknesses_of(content) for path, content in parsed.items()}
         tolerated = REFUSED.intersection(chain(*weaknesses.values()))
-        client = self._client_context(tolerated)
-        if self.server is not None:
-            self.server.newest = self._server_context(tolerated)
-        self._clients, self._tolerated = {"": client}, tolerated
-        self._issuers = set(chain(*map(identities_in, chain(*parsed.values()))))
+        clients = {"": self._client_context(tolerated)}
+        for protocol in filter(None, [*self._clients]):
+            with suppress(TlsError):  # `client` raises this for each connection.
+                clients[protocol] = self._client_context(tolerated, protocol)
+        server = self.server and self._server_context(tolerated)
+        authorities = None
+        issuers = set(chain(*map(identities_in, chain(*parsed.values()))))
         if bundles := [encoded[path] for _, path in files.authorities()]:
             # OpenSSL reads more formats than we do, but lists only the certificates of CAs.
-            trusted = chain(client.get_ca_certs(binary_form=True), *bundles)
-            self._change_checks(authorities=Authorities(trusted))
+            trusted = chain(clients[""].get_ca_certs(binary_form=True), *bundles)
+            authorities = Authorities(trusted)
         for flag, path in files.with_certificates():
             if weaknesses[path]:
                 _warn_of_weakness(files, flag, path, weaknesses[path])
@@ -232,25 +229,44 @@ class Certificates:
                 self._files.prefix,
                 self._files.cert_file,
             )
-        self._read_expiries()
-        self._remind()
+        expiries = self._read_expiries()
+
+        def adopt() -> None:
+            if self.server is not None and server is not None:
+                self.server.newest = server
+            self._clients, self._tolerated = clients, tolerated
+            self._issuers, self.expiries = issuers, expiries
+            if authorities is not None:
+                self._change_checks(authorities=authorities)
+            self._remind()
+            if self._state is not None:
+                users = "members" if files.prefix else "clients"
+                log.info("loaded the new certificates for %s: %s", users, files)
+            self._state = state
+
+        return adopt
 
     def _server_context(self, tolerated: frozenset[Weakness]) -> ssl.SSLContext:
         context = CheckedContext(ssl.PROTOCOL_TLS_SERVER, self.connections, self.port)
         return set_up_server(context, self._files, tolerated)
 
-    def _client_context(self, tolerated: frozenset[Weakness]) -> ssl.SSLContext:
+    def _client_context(self, tolerated: frozenset[Weakness], protocol: str = "") -> ssl.SSLContext:
         # As in etcd, the checks on names and revocation also apply to outgoing connections.
         context = CheckedContext(ssl.PROTOCOL_TLS_CLIENT, self.connections)
-        return set_up_client(context, self._files, tolerated)
+        set_up_client(context, self._files, tolerated)
+        if protocol:
+            _refuse_common_name(self._files)
+            context.set_alpn_protocols([protocol])
+        return context
 
-    def _read_expiries(self) -> None:
-        self.expiries = {}
+    def _read_expiries(self) -> dict[str, Expiry]:
+        expiries = {}
         for flag, path in self._files.with_certificates():
             try:
-                self.expiries[path] = read_expiry(path)
+                expiries[path] = read_expiry(path)
             except (OSError, ValueError) as error:
                 log.warning("%s %s: cannot read when it expires: %s", flag, path, error)
+        return expiries
 
     def _remind(self) -> None:
         now = datetime.now(UTC)
@@ -263,15 +279,21 @@ class Certificates:
             if warning:
                 log.warning("%s %s: %s; %s", flag, path, warning, advice)
 
-    def _schedule(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._timer = loop.call_later(RENEW_SECONDS, self._on_timer, loop)
+    async def _poll(self) -> None:
+        while True:
+            await asyncio.sleep(RENEW_SECONDS)
+            try:
+                await self._check()
+            except Exception:  # Later revocations must still take effect.
+                log.exception("could not check the certificates")
 
-    def _on_timer(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._schedule(loop)
+    async def _check(self) -> None:
+        loop = asyncio.get_running_loop()
         # Recheck an interval after the change, once the files have been read again. A CA file that
         # is being written may briefly lack a CA, which should not cost any connections.
         is_due, self._needs_recheck = self._needs_recheck, False
-        self.renew()
+        for reload in self._reloads:
+            await reload.poll(_READ_SECONDS)
         self.connections.open.prune()
         if is_due:
             self.connections.recheck()

@@ -70,11 +70,15 @@ def replace_file(
     path: Path, content: bytes, *, mode: int | None = None, temporary: Path | None = None
 ) -> None:
     """Write a file atomically and durably. Without `mode`, only this user can access it."""
-    with Replacement(path, temporary) as replacement:
-        replacement.file.write(content)
-        if mode is not None:
-            replacement.temporary.chmod(mode)
-        replacement.commit()
+    try:
+        with Replacement(path, temporary) as replacement:
+            replacement.file.write(content)
+            if mode is not None:
+                replacement.temporary.chmod(mode)
+            replacement.commit()
+    except OSError as error:
+        error.filename = error.filename or str(path)
+        raise
 
 
 def temporary_path(path: Path) -> Path:

@@ -1,19 +1,19 @@
-"""Log destinations: streams, files with rotation, and the systemd journal."""
+"""Log destinations: streams, files with rotation, and the systemd journal. They can block."""
 
 import errno
 import logging
 import os
 import re
+import select
 import socket
 import sys
 import threading
 import time
-from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pyetcd.base.system.logs import NOTICE, JsonHandler, LineHandler
+from pyetcd.base.system.logs import NOTICE, text_line
 from pyetcd.moved import logger_name
 
 JOURNAL: Final = "systemd/journal"
@@ -46,18 +46,27 @@ class Rotation(NamedTuple):
     compress: bool = False
 
 
-def open_outputs(
-    outputs: tuple[str, ...], *, as_json: bool = False, rotation: Rotation | None = None
-) -> Iterator[LineHandler]:
-    """Yield a handler for each `--log-outputs` entry. Raises OSError if one cannot be opened."""
-    create = JsonHandler if as_json else LineHandler
-    for output in outputs:
-        if output == JOURNAL:
-            yield JournalHandler()
-        elif output in STREAMS:
-            yield create(sys.stdout if output == "stdout" else sys.stderr)
-        else:
-            yield create(LogFile(Path(output), rotation))
+class Stream:
+    """Bypasses `sys.stdout`, whose lock a blocked write would hold while the process exits."""
+
+    def __init__(self, name: str) -> None:
+        self._descriptor = 1 if name == "stdout" else 2
+
+    def write(self, lines: list[str]) -> int:
+        # A single line is short enough for a pipe to keep it apart from other writers' lines.
+        _write_all(self._descriptor, lines[0].encode(errors="backslashreplace"))
+        return 1
+
+    def close(self) -> None:
+        """Leave the stream open, because it belongs to the process."""
+
+
+def _write_all(descriptor: int, data: bytes) -> None:
+    while data:
+        try:
+            data = data[os.write(descriptor, data) :]
+        except BlockingIOError:  # The parent process has made its pipe non-blocking.
+            select.select([], [descriptor], [])
 
 
 class LogFile:
@@ -69,14 +78,16 @@ class LogFile:
         self._rotation = rotation
         self._open()
 
-    def write(self, text: str) -> int:
-        data = text.encode("utf-8", "backslashreplace")
+    def write(self, lines: list[str]) -> int:
+        """Write the first line, and return 1. Raises OSError."""
+        data = lines[0].encode("utf-8", "backslashreplace")
         try:
             self._begin_file_if_due(len(data))
         except OSError:
             pass  # Keep the old file for now; the next write retries opening a new one.
-        self._size += self._file.write(data)
-        return len(text)
+        _write_all(self._file.fileno(), data)
+        self._size += len(data)
+        return 1
 
     def append(self, data: bytes) -> None:
         """Write all of `data` to the current file, or raise OSError and write none of it."""
@@ -86,9 +97,6 @@ class LogFile:
             self._file.truncate(self._file.tell() - written)
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         self._size += written
-
-    def flush(self) -> None:
-        """Do nothing, because writes are unbuffered."""
 
     def close(self) -> None:
         self._file.close()
@@ -155,12 +163,11 @@ class LogFile:
             )
 
 
-class JournalHandler(LineHandler):
+class Journal:
     """Sends each record to the systemd journal, which adds its own timestamp."""
 
     def __init__(self, path: str = JOURNAL_SOCKET) -> None:
         """Connect to the journal. Raises OSError."""
-        super().__init__(sys.stderr)
         if sys.platform == "win32":
             raise FileNotFoundError(errno.ENOENT, "Windows has no journal", path)
         self._socket: socket.socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -170,8 +177,15 @@ class JournalHandler(LineHandler):
             self._socket.close()
             raise OSError(error.errno, error.strerror, path) from None
 
-    def write(self, line: str, level: int) -> None:
-        self.send(line.partition(" | ")[2], level)
+    @staticmethod
+    def line(record: logging.LogRecord) -> str:
+        """Format a record for `write`, which needs its level."""
+        return f"{record.levelno} {text_line(record).partition(' | ')[2]}"
+
+    def write(self, lines: list[str]) -> int:
+        level, _, message = lines[0].partition(" ")
+        self.send(message, int(level))
+        return 1
 
     def send(self, message: str, level: int) -> None:
         """Send one message. Raises OSError."""
@@ -186,4 +200,3 @@ class JournalHandler(LineHandler):
 
     def close(self) -> None:
         self._socket.close()
-        super().close()

@@ -8,11 +8,10 @@ root logger stays unchanged, because it belongs to the program that embeds pyetc
 
 import json
 import logging
-import sys
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
-from typing import Final, Protocol, TextIO
+from typing import Final, TypeAlias
 
 TRACE: Final = 5
 # etcd's level for normal but important events, between info and warning
@@ -56,96 +55,69 @@ PACKAGES: Final = {
 # Libraries whose warnings go to pyetcd's log. Their per-request info lines are suppressed.
 LIBRARIES: Final = ("aiohttp", "asyncio")
 
+Format: TypeAlias = Callable[[logging.LogRecord], str]
+
 
 class LevelsError(ValueError):
     """An invalid value for `--log-package-levels`. The message matches etcd's."""
 
 
-class LogOutput(Protocol):
-    """A stream or file to which a handler writes log lines."""
+def text_line(record: logging.LogRecord) -> str:
+    """Format a record as one line, followed by an indented traceback if it has one."""
+    second = int(record.created)
+    stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(second))
+    microseconds = int((record.created - second) * 1_000_000)
+    text = one_line(record.getMessage().removesuffix("\n"))
+    fields = getattr(record, "fields", None)
+    if fields:
+        text += f" {_encode(fields)}"
+    if record.exc_info:
+        for part in logging.Formatter().formatException(record.exc_info).split("\n"):
+            # Indent the traceback, so that an exception message cannot imitate a log line.
+            text += "\n    " + one_line(part)
+    letter = _LEVELS.get(record.levelno, _OTHER_LEVEL)[0]
+    return f"{stamp}.{microseconds:06d} {letter} | {package_of(record.name)}: {text}\n"
 
-    def write(self, text: str, /) -> int: ...
 
-    def flush(self) -> None: ...
-
-    def close(self) -> None: ...
+def json_line(record: logging.LogRecord) -> str:
+    """Format a record as one line of JSON, with etcd 3's field names."""
+    time_utc = datetime.fromtimestamp(record.created, UTC).replace(tzinfo=None)
+    values = {
+        "level": _LEVELS.get(record.levelno, _OTHER_LEVEL)[1],
+        "ts": f"{time_utc.isoformat(timespec='microseconds')}Z",
+        "caller": f"{package_of(record.name)}/{record.filename}:{record.lineno}",
+        "msg": record.getMessage(),
+        **getattr(record, "fields", {}),
+    }
+    if record.exc_info:
+        values["stacktrace"] = logging.Formatter().formatException(record.exc_info)
+    return f"{_encode(values)}\n"
 
 
 class LineHandler(logging.Handler):
-    """Writes and flushes each record as one line, followed by an indented traceback if any."""
+    """Formats each record with `line`, and passes the result and its level to `write`."""
 
-    def __init__(self, stream: LogOutput) -> None:
+    def __init__(self, write: Callable[[str, int], object], line: Format = text_line) -> None:
         super().__init__()
-        self._stream = stream
+        self._write = write
+        self._line = line
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Write one record. Errors are swallowed, because the caller could not handle them."""
         try:
-            line = self.line(record)
+            line = self._line(record)
         except Exception:
             self.handleError(record)  # The log call's arguments don't match its format.
-            return
-        try:
-            self.write(line, record.levelno)
-        except (OSError, ValueError):
-            pass  # The output is closed, so this error cannot be logged either.
-
-    def write(self, line: str, level: int) -> None:
-        self._stream.write(line)
-        self._stream.flush()
-
-    def close(self) -> None:
-        """Close the stream, unless it is stdout or stderr."""
-        if self._stream not in (sys.stdout, sys.stderr):
-            self._stream.close()
-        super().close()
-
-    def line(self, record: logging.LogRecord) -> str:
-        """Format a record, including the trailing newline."""
-        second = int(record.created)
-        stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(second))
-        microseconds = int((record.created - second) * 1_000_000)
-        text = one_line(record.getMessage().removesuffix("\n"))
-        fields = getattr(record, "fields", None)
-        if fields:
-            text += f" {_encode(fields)}"
-        if record.exc_info:
-            for part in logging.Formatter().formatException(record.exc_info).split("\n"):
-                # Indent the traceback, so that an exception message cannot imitate a log line.
-                text += "\n    " + one_line(part)
-        letter = _LEVELS.get(record.levelno, _OTHER_LEVEL)[0]
-        return f"{stamp}.{microseconds:06d} {letter} | {package_of(record.name)}: {text}\n"
+        else:
+            self._write(line, record.levelno)
 
 
-class JsonHandler(LineHandler):
-    """Writes each record as one line of JSON, with etcd 3's field names."""
+def setup(handlers: Iterable[LineHandler], package_levels: Mapping[str, int] | None = None) -> None:
+    """Send the logs of pyetcd and raft to `handlers`.
 
-    def line(self, record: logging.LogRecord) -> str:
-        time_utc = datetime.fromtimestamp(record.created, UTC).replace(tzinfo=None)
-        values = {
-            "level": _LEVELS.get(record.levelno, _OTHER_LEVEL)[1],
-            "ts": f"{time_utc.isoformat(timespec='microseconds')}Z",
-            "caller": f"{package_of(record.name)}/{record.filename}:{record.lineno}",
-            "msg": record.getMessage(),
-            **getattr(record, "fields", {}),
-        }
-        if record.exc_info:
-            values["stacktrace"] = logging.Formatter().formatException(record.exc_info)
-        return f"{_encode(values)}\n"
-
-
-def setup(
-    package_levels: Mapping[str, int] | None = None,
-    stream: TextIO | None = None,
-    *,
-    handlers: Iterable[LineHandler] = (),
-) -> None:
-    """Send the logs of pyetcd and raft to `handlers`, or to `stream` if there are none.
-
-    The default stream is standard error. `package_levels` comes from `parse_package_levels`.
-    Calling this again replaces the previous handlers and levels.
+    `package_levels` comes from `parse_package_levels`. Calling this again replaces the previous
+    handlers and levels.
     """
-    handlers = list(handlers) or [LineHandler(sys.stderr if stream is None else stream)]
+    handlers = list(handlers)
     levels = package_levels or {}
     default = levels.get("*", logging.INFO)
     logging.addLevelName(NOTICE, "NOTICE")
@@ -172,7 +144,7 @@ def one_line(text: str) -> str:
     """Escape line breaks and other control characters."""
     if text.isprintable():
         return text
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
 
 def parse_package_levels(text: str) -> dict[str, int]:

@@ -176,7 +176,8 @@ def notify_service_manager(state: str) -> None:
         address = "\0" + address[1:]  # an abstract socket
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-            sender.settimeout(1)
+            # The caller is the event loop, so wait only for the state that must not be lost.
+            sender.settimeout(1 if state == "READY=1" else 0)
             sender.sendto(state.encode(), address)
     except OSError as error:
         # Imported lazily to speed up pyetcdctl, which never gets here.

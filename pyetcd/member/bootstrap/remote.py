@@ -8,7 +8,6 @@ import asyncio
 import ipaddress
 import json
 import logging
-import socket
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, closing, nullcontext
 from functools import partial
@@ -18,6 +17,8 @@ from typing import Final, NamedTuple, TypeAlias
 from pyetcd.backup.branch_choice import Copy
 from pyetcd.backup.evidence import NewestBackup
 from pyetcd.base.parsers.urls import Urls
+from pyetcd.client.async_stream import AsyncStream
+from pyetcd.client.http import BadAnswer, Connection
 from pyetcd.member.bootstrap.without_data import Waiting, WithoutData
 from pyetcd.moved import logger_name
 from pyetcd.server.cluster.membership import MAX_ID, BadMembers, Member, members_from_peer_json
@@ -30,7 +31,7 @@ from pyetcd.server.startup.identity import Identity
 from raft.transport import Network as PeerNetwork
 from raft.transport.addresses import address_text, describe, dialed, is_path, parse_url
 from raft.transport.connection import dial as dial_member
-from raft.transport.dialing import StepTimeout, begin_step, step_timeout
+from raft.transport.dialing import StepTimeout, begin_step, look_up, step_timeout
 from raft.transport.handshake import Hello
 from raft.transport.network import HOST_OF_SOCKETS, Tcp
 
@@ -145,10 +146,6 @@ async def http_get(
     Connects the same way that members connect to each other, and does not follow redirects. The
     caller is responsible for the timeout.
     """
-    # Imported lazily, so that a member without peers starts faster.
-    from pyetcd.client.async_stream import AsyncStream
-    from pyetcd.client.http import BadAnswer, Connection
-
     base, _, page = url.rpartition("/")
     try:
         host, port, secure = parse_url(base)
@@ -175,15 +172,13 @@ async def http_get(
 
 async def resolve_host(host: str) -> str | None:
     """Return a host's IP address, or None if the lookup fails. Prefers IPv4, as Go does."""
-    loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(RESOLVE_SECONDS):
-            found = await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+            found = await look_up(host)
     except (OSError, UnicodeError):  # TimeoutError is an OSError
-        # Retry without the trailing dot, because /etc/hosts lists names without it.
-        return await resolve_host(host[:-1]) if host.endswith(".") else None
+        return None
     # Choose an address deterministically, because DNS servers vary the order of their results.
-    return str(min(found, key=lambda info: (info[0] != socket.AF_INET, info[4]))[4][0])
+    return min(found, key=lambda address: (":" in address, address)).partition("%")[0]
 
 
 async def ask_member(

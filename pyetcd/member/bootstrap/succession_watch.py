@@ -11,6 +11,7 @@ from typing import Final
 
 import raft
 from pyetcd.base.parsers.urls import format_urls_map, parse_urls_map
+from pyetcd.base.system.side_thread import SideThread
 from pyetcd.base.tasks import Tasks
 from pyetcd.config import Config
 from pyetcd.member.bootstrap import succession
@@ -118,7 +119,7 @@ class SuccessionWatch:
         await server.ready.wait()
         last, remind_at = "", 0.0
         while True:
-            config = _next_config(server.config)
+            config = await _next_config(server.config)
             unlisted = await succession.find_unlisted(config, server.cluster, self._network)
             self.unlisted = len(unlisted)
             text = format_urls_map(
@@ -135,9 +136,10 @@ class SuccessionWatch:
             await asyncio.sleep(_COMPARE_SECONDS)
 
 
-def _next_config(config: Config) -> Config:
+async def _next_config(config: Config) -> Config:
     """Return the settings with the member list that the next start will use, if that is known."""
     if path := os.environ.get(_NEXT_CLUSTER_VARIABLE):
         with suppress(OSError, ValueError):
-            return replace(config, initial_cluster=parse_urls_map(Path(path).read_text().strip()))
+            text = await SideThread("next-cluster").run(Path(path).read_text)
+            return replace(config, initial_cluster=parse_urls_map(text.strip()))
     return config

@@ -4,15 +4,12 @@ An earlier release or other members have accepted that data, so the quota must l
 Its size is saved because the quota would otherwise rise at every restart.
 """
 
-import logging
 from contextlib import suppress
 from typing import Final
 
+from pyetcd.base.system.side_thread import BackgroundFile
 from pyetcd.config import Config
-from pyetcd.moved import logger_name
 from pyetcd.server.memory.plan import Plan
-
-log = logging.getLogger(logger_name(__name__))
 
 NAME: Final = "initial-size"
 
@@ -21,11 +18,12 @@ class InitialSize:
     """Follows the size of the data while a member starts, until that member has caught up."""
 
     def __init__(self, config: Config) -> None:
-        self._path = None if config.is_in_memory else config.member_dir / NAME
+        path = config.member_dir / NAME
+        self._file = None if config.is_in_memory else BackgroundFile(path)
         self._saved: int | None = None
-        if self._path is not None:
+        if self._file is not None:
             with suppress(OSError, ValueError):
-                self._saved = int(self._path.read_bytes())
+                self._saved = int(path.read_bytes())
         self.size = self._saved or 0
         self.is_final = False
 
@@ -39,8 +37,9 @@ class InitialSize:
 
     def finish(self) -> None:
         self.is_final = True
-        if self._path is not None and self.size != self._saved:
-            try:
-                self._path.write_bytes(b"%d\n" % self.size)
-            except OSError as error:
-                log.warning("cannot write %s: %s", self._path, error.strerror)
+        if self._file is not None and self.size != self._saved:
+            self._file.save(b"%d\n" % self.size)
+
+    def stop(self) -> None:
+        if self._file is not None:
+            self._file.stop()

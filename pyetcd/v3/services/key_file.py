@@ -4,9 +4,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from pyetcd.base.step_size import StepSize
+from pyetcd.base.system.side_thread import BackgroundImport
 from pyetcd.protocol.messages import Message
 from pyetcd.protocol.messages.key_file import ParseFileRequest, ParseFileResponse
 from pyetcd.protocol.v3_errors import INVALID_ARGUMENT, V3Error
+from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.pagination import listing
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store.ranges import size_of
@@ -22,12 +24,15 @@ MAX_KEYS: Final = 50_000
 _STEP_BYTES: Final[StepSize] = 50_000
 # The memory overhead of a parsed key or value, excluding its text
 _VALUE_BYTES: Final = 250
+_READER: Final = BackgroundImport("pyetcd.v3.key_files.reading")
+_POLL_SECONDS: Final = 0.005
 
 
 class KeyFileService(WaitingService):
     async def parse(self, request: ParseFileRequest, call: Call) -> Message:
         """Return the keys in a file. This neither reads nor changes the store."""
-        # Import lazily to keep member startup fast.
+        while not _READER.is_done():
+            await until(lambda resume: self.server.call_later(_POLL_SECONDS, resume))
         import yaml
 
         from pyetcd.v3.key_files.documents import InvalidFile, excerpt

@@ -131,7 +131,7 @@ class Gateway:
                 raise V3Error(INVALID_ARGUMENT, text)
         try:
             # Accept a byte order mark, which Windows editors may add to a request file.
-            text = body.decode("utf-8-sig")
+            text = body.decode().removeprefix("\ufeff")
             for value in _json_values(text):
                 yield method.request.from_json(value)
         except (ValueError, RecursionError) as error:

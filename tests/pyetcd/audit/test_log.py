@@ -21,7 +21,8 @@ from pyetcd.audit import log as audit_log
 from pyetcd.audit import outputs, queues
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import OK, AuditLog, Sender
-from pyetcd.base.system.log_outputs import JOURNAL, JournalHandler, LogFile
+from pyetcd.base.system import line_queues
+from pyetcd.base.system.log_outputs import JOURNAL, Journal, LogFile
 from pyetcd.config import ConfigError, parse
 from pyetcd.config.audit import MIN_BYTES, AuditConfig
 from tests.pyetcd.audit.audited import read_records
@@ -54,8 +55,8 @@ def disk(monkeypatch: pytest.MonkeyPatch) -> Disk:
     monkeypatch.setattr(audit_log, "_CHECK_SECONDS", 0.005)
     monkeypatch.setattr(audit_log, "INTERVAL_SECONDS", 0.05)
     for name in ("RETRY_SECONDS", "BLOCKED_SECONDS"):
-        monkeypatch.setattr(queues, name, 0.01)
-    monkeypatch.setattr(queues, "QUEUE_BYTES", 10_000)
+        monkeypatch.setattr(line_queues, name, 0.01)
+    monkeypatch.setattr(line_queues, "QUEUE_BYTES", 10_000)
     return disk
 
 
@@ -105,8 +106,9 @@ def test_text_cannot_forge_or_bloat_a_line(piece: Any, repeats: int) -> None:
 
 
 def test_failed_output_is_tried_once_more_at_shutdown(disk: Disk, monkeypatch) -> None:
-    for name in ("RETRY_SECONDS", "CLOSE_SECONDS", "BLOCKED_SECONDS"):
-        monkeypatch.setattr(queues, name, 20)
+    monkeypatch.setattr(queues, "CLOSE_SECONDS", 20)
+    for name in ("RETRY_SECONDS", "BLOCKED_SECONDS"):
+        monkeypatch.setattr(line_queues, name, 20)
 
     async def run() -> None:
         async with running() as audit:
@@ -189,7 +191,7 @@ def test_flood_rotates_only_its_own_files(tmp_path: Path) -> None:
 
 
 def test_deleted_directory_is_created_again(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(queues, "RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(line_queues, "RETRY_SECONDS", 0.01)
     directory = tmp_path / "audit"
 
     async def run() -> None:
@@ -224,7 +226,7 @@ def test_stream_and_journal_receive_the_json_alone(tmp_path: Path, capfd, monkey
     asyncio.run(run("stdout"))
     assert json.loads(capfd.readouterr().out)["method"] == "a | b"
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(outputs, "JournalHandler", partial(JournalHandler, "journal"))
+    monkeypatch.setattr(outputs, "Journal", partial(Journal, "journal"))
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journal:
         journal.bind("journal")
         journal.settimeout(20)
@@ -247,8 +249,6 @@ def test_flags_choose_the_output_and_the_prefixes() -> None:
         "--audit-write-prefixes=*",
     ]
     assert parse(flags, {}).audit == ("stdout", 128 << 20, (b"a",), (b"a", b""))
-    notes = parse(["--audit-log", "--audit-log-output=stderr"], {}).notes
-    assert any("shares stderr" in note.text for note in notes)
     for flag, advice in (
         ("--audit-log-max-bytes=1MiB", "16MiB"),
         ("--audit-key-prefixes=/a/*", "/a/$"),

@@ -12,9 +12,10 @@ from unittest.mock import Mock
 
 import pytest
 
-from pyetcd.audit import queues
 from pyetcd.audit.classes import Audit
-from pyetcd.audit.queues import RETRY_SECONDS, WAIT_SECONDS, Queues
+from pyetcd.audit.queues import WAIT_SECONDS, Queues
+from pyetcd.base.system import line_queues
+from pyetcd.base.system.line_queues import RETRY_SECONDS
 from tests.support.virtual_time import virtual
 
 CAPACITY = 400
@@ -30,11 +31,11 @@ class Log:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
         self.random, self.now = Random(seed), asyncio.get_running_loop().time
         threading = Mock()
-        threading.Event().wait.side_effect = Idle
-        monkeypatch.setattr(queues, "threading", threading)
-        monkeypatch.setattr(queues, "time", SimpleNamespace(monotonic=self.now))
-        monkeypatch.setattr(queues, "QUEUE_BYTES", CAPACITY)
-        monkeypatch.setattr(queues, "_BATCH_RECORDS", 3)
+        threading.Lock().acquire.side_effect = Idle
+        monkeypatch.setattr(line_queues, "threading", threading)
+        monkeypatch.setattr(line_queues, "time", SimpleNamespace(monotonic=self.now))
+        monkeypatch.setattr(line_queues, "QUEUE_BYTES", CAPACITY)
+        monkeypatch.setattr(line_queues, "_BATCH_LINES", 3)
         self.queues = Queues(
             lambda kind: SimpleNamespace(write=partial(self._write, kind), close=lambda: None),
             lambda _, records: f"dropped {records}",

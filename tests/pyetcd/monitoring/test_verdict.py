@@ -167,7 +167,17 @@ def test_slow_disk_lowers_the_tolerance_only_alongside_an_earlier_release():
         assert verdict(observed).failure_tolerance == 0
         member.report.waits_for_votes = True
     assert verdict(observed).failure_tolerance == 1
-    assert verdict(observed).issues[0].text == "The disk of m3 is slow: a write takes 2200 ms."
+    assert (
+        verdict(observed)
+        .issues[0]
+        .text.startswith("The disk of m3 is slow: a write takes 2200 ms.")
+    )
+    assert "upgraded" not in verdict(observed).issues[0].text
+
+
+@pytest.mark.parametrize(("seconds", "is_late"), [(0.3, False), (1.0, True)])
+def test_very_slow_disk_warns_that_leases_expire_late(seconds, is_late):
+    assert ("expire late" in verdict(members(disk_seconds=seconds)).issues[0].text) == is_late
 
 
 def test_expired_certificate_is_critical():

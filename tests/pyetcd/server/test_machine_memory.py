@@ -28,6 +28,12 @@ def run_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(memory_plan, "MIN_HEADROOM_BYTES", 0)
     monkeypatch.setattr(memory_plan, "PROCESS_BYTES", 1)
     monkeypatch.setattr(memory_plan, "MIN_SYSTEM_BYTES", 100_000)
+    monkeypatch.setattr("pyetcd.base.system.side_thread._STOP_SECONDS", 30)
+    # A real member waits for the file when it stops.
+    finish = initial_size.InitialSize.finish
+    monkeypatch.setattr(
+        initial_size.InitialSize, "finish", lambda size: (finish(size), size.stop())
+    )
     (tmp_path / "member").mkdir()
 
     def start(member: SimulatedMember, *flags: str, factor: float = 1) -> Container:

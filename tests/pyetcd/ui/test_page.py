@@ -1,5 +1,6 @@
 """The files of the page, and the flag `-ui`."""
 
+import asyncio
 import logging
 import re
 import urllib.error
@@ -13,6 +14,7 @@ from pyetcd.http import Router
 from pyetcd.member.pages import Ports, routes
 from pyetcd.ui import Files
 from tests.support.http import Wire, request
+from tests.support.virtual_time import virtual
 
 STATIC = Path(pyetcd.ui.__file__).parent / "static"
 
@@ -61,12 +63,13 @@ def test_csp_allows_only_own_scripts_and_member_data(etcd):
     assert policy["connect-src"] == f"'self' {etcd.url}"
 
 
-def test_csp_allows_members_with_ipv6_addresses():
+@virtual
+async def test_csp_allows_members_with_ipv6_addresses():
     """Browsers ignore such addresses in a policy."""
     files = Files(lambda: ["http://infra0:2379", "https://[fd00::1]:2379"])
-    response = (
-        Wire(Router(routes(Ports.CLIENT, files=files))).send(request(target="/ui/")).response()
-    )
+    wire = Wire(Router(routes(Ports.CLIENT, files=files))).send(request(target="/ui/"))
+    await asyncio.sleep(1)
+    response = wire.response()
     policy = dict(response.headers)["Content-Security-Policy"]
     assert "connect-src 'self' http://infra0:2379 https:;" in policy
 

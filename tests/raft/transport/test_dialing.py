@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from pyetcd.testing.certificates import Authority
-from raft.transport import Tuning
+from raft.transport import Tuning, dialing
 from raft.transport.dialing import StepTimeout, begin_step, open_stream, race, step_timeout
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.dead_address import dead_address
@@ -203,3 +203,14 @@ async def test_race_discards_a_second_result_and_raises_the_first_error() -> Non
     assert sorted([winner, *discarded]) == ["a", "b"]
     with pytest.raises(ConnectionRefusedError, match="a"):
         await race([partial(attempt, name, up_at=1e9, refuses=True) for name in "ab"], pytest.fail)
+
+
+@pytest.mark.asyncio
+async def test_hung_lookup_forgets_the_callers_that_gave_up(dns: Resolver) -> None:
+    for _ in range(3):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await dialing.look_up("slow.test")
+    assert not dialing._lookups["slow.test"]
+    dns.responds.set()
+    assert await dialing.look_up("slow.test") == ["127.0.0.1"]

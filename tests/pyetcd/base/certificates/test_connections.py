@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
@@ -206,10 +205,10 @@ async def test_ca_file_that_is_briefly_incomplete_costs_no_connection(site: Site
     client, _ = site.member("client", site.old)
     async with echo_port(own) as port, connected(port, client) as streams:
         own.stop()
-        own._on_timer(Mock(time=lambda: 0))
+        await own._check()
         for content in (site.only_new, site.both, site.both):
             install(files.trusted_ca_file, content)
-            own._on_timer(Mock(time=lambda: 0))
+            await own._check()
         assert await echoes(streams)
 
 

@@ -48,7 +48,7 @@ class Port:
 
     def restart(self) -> None:
         self.certificates.revocations.save()
-        self.certificates.revocations._saving.join()
+        self.certificates.revocations.stop()
         self.certificates = Certificates(self.files, self.path.parent)
 
     def change(self, content: bytes | None) -> None:
@@ -74,7 +74,7 @@ class Port:
 @pytest.fixture
 def port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Port:
     # A busy machine may need more than a second to save the revocations.
-    monkeypatch.setattr("pyetcd.base.certificates.revocation._STOP_SECONDS", 30)
+    monkeypatch.setattr("pyetcd.base.system.side_thread._STOP_SECONDS", 30)
     return Port(tmp_path)
 
 
@@ -101,9 +101,9 @@ def test_revocation_by_an_intermediate_ca_lasts_as_long_as_its_root(port: Port, 
     assert port.rejected() == {"lost"}
     port.change(port.current + crl(port.good, day=8, issuer=intermediate))
     revocations = port.certificates.revocations
-    revocations.load({"CN=another root"})
+    revocations.load(revocations.read(), {"CN=another root"})
     install(port.path, crl(day=9))
-    revocations.load({"CN=another root"})
+    revocations.load(revocations.read(), {"CN=another root"})
     assert (revocations.serials, revocations.problem) == (frozenset(), "")
 
 
@@ -147,7 +147,7 @@ def test_checksum_in_the_metrics_identifies_the_revoked_certificates(port: Port)
     checksums = []
     for day, revoked in enumerate((port.lost, port.good, port.lost), 6):
         port.change(crl(revoked, day=day, issuer=port.issuer))
-        _, metric, _ = certificate_metrics(port.certificates)
+        *_, metric, _ = certificate_metrics(port.certificates)
         checksums += [checksum for (_, checksum), _ in metric.rows]
     assert checksums[0] == checksums[2] != checksums[1]
 

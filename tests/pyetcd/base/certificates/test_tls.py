@@ -634,7 +634,7 @@ async def test_warning_of_an_expired_certificate_is_repeated_daily(
 def test_each_file_has_one_expiry_metric_even_if_ports_share_it(expiring, ca: Authority) -> None:
     cert, key = expiring(datetime.timedelta(days=50))
     clients = Certificates(TlsFiles(cert, key, trusted_ca_file=ca.path))
-    (metric,) = certificate_metrics(clients, Certificates(TlsFiles(cert, key, prefix="peer-")))
+    metric, _ = certificate_metrics(clients, Certificates(TlsFiles(cert, key, prefix="peer-")))
     ends = {path: seconds for (path,), seconds in metric.rows}
     assert ends.keys() == {cert, ca.path}
     assert ends[cert] == pytest.approx(time.time() + 50 * 86400, abs=60)

@@ -102,7 +102,7 @@ def test_failed_replacement_leaves_only_the_old_file(
     files.temporary_path(path).write_bytes(b"left by a crash")
     files.replace_file(path, b"old", mode=0o640)
     pretend_macos(monkeypatch, errno.ENOSPC)
-    with pytest.raises(OSError, match="No space left"):
+    with pytest.raises(OSError, match=r"No space left.*/file"):
         files.replace_file(path, b"new")
     assert list(tmp_path.iterdir()) == [path]
     assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"old", 0o640)

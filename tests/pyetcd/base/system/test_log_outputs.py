@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.base.system.log_outputs import JournalHandler, LogFile, Rotation, open_outputs
+from pyetcd.base.system.log_outputs import Journal, LogFile, Rotation
+from pyetcd.base.system.logs import json_line
 
 
 def record(text: str = "text", level: int = logging.WARNING, **fields: object) -> logging.LogRecord:
@@ -22,28 +23,14 @@ def record(text: str = "text", level: int = logging.WARNING, **fields: object) -
     return made
 
 
-def test_each_output_gets_all_lines(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    path = tmp_path / "etcd.log"
-    path.write_text("old\n")
-    for handler in open_outputs(("stdout", str(path))):
-        with closing(handler):
-            handler.emit(record(error="E"))
-    line = capsys.readouterr().out
-    assert line.endswith(' W | etcdserver: text {"error":"E"}\n')
-    assert path.read_text() == f"old\n{line}"
-
-
-def test_json_field_names_match_etcd(tmp_path: Path) -> None:
-    (handler,) = open_outputs((str(tmp_path / "log"),), as_json=True)
-    handler.emit(record('a "b"\n', error="E"))
+def test_json_field_names_match_etcd() -> None:
+    first = json.loads(json_line(record('a "b"\n', error="E")))
     try:
         raise ValueError("bad")
     except ValueError:
         with_error = record(level=logging.CRITICAL)
         with_error.exc_info = sys.exc_info()
-        handler.emit(with_error)
-    handler.close()
-    first, second = map(json.loads, (tmp_path / "log").read_text().splitlines())
+    second = json.loads(json_line(with_error))
     assert first == {
         "level": "warn",
         "ts": "2001-09-09T01:46:40.250000Z",
@@ -59,9 +46,9 @@ def test_moved_file_is_recreated(tmp_path: Path) -> None:
     """As `logrotate` does it."""
     path = tmp_path / "log"
     file = LogFile(path)
-    file.write("a\n")
+    file.write(["a\n"])
     path.rename(tmp_path / "log.1")
-    file.write("b\n")
+    file.write(["b\n"])
     assert ((tmp_path / "log.1").read_text(), path.read_text()) == ("a\n", "b\n")
     file.close()
 
@@ -70,12 +57,12 @@ def test_lines_are_kept_while_no_file_can_be_created(tmp_path: Path) -> None:
     directory, moved = tmp_path / "logs", tmp_path / "moved"
     directory.mkdir()
     with closing(LogFile(directory / "log")) as file:
-        file.write("a")
+        file.write(["a"])
         directory.rename(moved)
-        file.write("b")
+        file.write(["b"])
         assert (moved / "log").read_text() == "ab"
         directory.mkdir()
-        file.write("c")
+        file.write(["c"])
         assert (directory / "log").read_text() == "c"
 
 
@@ -87,8 +74,8 @@ def test_logging_continues_while_a_full_file_cannot_be_rotated(
 
     monkeypatch.setattr(Path, "rename", refuse)
     with closing(LogFile(tmp_path / "log", Rotation(maxsize=1))) as file:
-        file.write("a" * (1 << 20))
-        file.write("b")
+        file.write(["a" * (1 << 20)])
+        file.write(["b"])
     assert (tmp_path / "log").stat().st_size == (1 << 20) + 1
 
 
@@ -103,9 +90,9 @@ def test_full_file_is_rotated_and_the_oldest_is_deleted(
     threads: list[threading.Thread] = []
     monkeypatch.setattr(threading.Thread, "start", lambda thread: threads.append(thread))
     file = LogFile(path, Rotation(maxsize=1, maxbackups=1, compress=compress))
-    file.write("a" * (1 << 20))
+    file.write(["a" * (1 << 20)])
     assert not threads
-    file.write("b")
+    file.write(["b"])
     threads[0].run()
     file.close()
     assert path.read_text() == "b"
@@ -120,11 +107,8 @@ def test_journal_gets_priority_and_text(tmp_path: Path) -> None:
     path = str(tmp_path / "socket")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journal:
         journal.bind(path)
-        with closing(JournalHandler(path)) as handler:
-            broken = record("%d")
-            broken.args = ("no number",)
-            handler.emit(broken)  # reaches neither the journal nor the caller
-            handler.emit(record())
+        with closing(Journal(path)) as output:
+            output.write([Journal.line(record())])
         fields = journal.recv(1000)
     assert fields.startswith(b"PRIORITY=4\nSYSLOG_IDENTIFIER=")
     text = b"etcdserver: text"
@@ -135,12 +119,12 @@ def test_long_line_is_truncated_for_the_journal(tmp_path: Path) -> None:
     path = str(tmp_path / "socket")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journal:
         journal.bind(path)
-        with closing(JournalHandler(path)) as handler:
-            handler.emit(record("x" * 300_000))
+        with closing(Journal(path)) as output:
+            output.write([Journal.line(record("x" * 300_000))])
         assert journal.recv(1 << 20).endswith(b"xxx... (300012 bytes)\n")
 
 
 def test_missing_journal_is_reported(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError) as error:
-        JournalHandler(str(tmp_path / "none"))
+        Journal(str(tmp_path / "none"))
     assert error.value.filename == str(tmp_path / "none")

@@ -24,8 +24,12 @@ def stream() -> Iterator[io.StringIO]:
         one.handlers[:] = handlers
 
 
+def set_up(stream: io.StringIO, package_levels: dict[str, int] | None = None) -> None:
+    logs.setup([logs.LineHandler(lambda line, _: stream.write(line))], package_levels)
+
+
 def test_line_has_date_letter_and_package(stream: io.StringIO) -> None:
-    logs.setup(stream=stream)
+    set_up(stream)
     logging.getLogger("pyetcd.server.apply").info("name = %s", "default")
     assert re.fullmatch(
         r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6} I \| etcdserver: name = default\n",
@@ -34,12 +38,11 @@ def test_line_has_date_letter_and_package(stream: io.StringIO) -> None:
 
 
 def test_line_shows_local_time_with_microseconds() -> None:
-    handler = logs.LineHandler(io.StringIO())
     record = logging.LogRecord("raft", logging.INFO, "", 0, "text", (), None)
     stamps = []
     for created in (1_000_000_000.25, 1_000_000_000.5, 1_000_000_001.0):
         record.created = created
-        stamps.append(handler.line(record).partition(" I ")[0])
+        stamps.append(logs.text_line(record).partition(" I ")[0])
     day = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(1_000_000_000))
     next_second = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(1_000_000_001))
     assert stamps == [f"{day}.250000", f"{day}.500000", f"{next_second}.000000"]
@@ -58,7 +61,7 @@ def test_line_shows_local_time_with_microseconds() -> None:
     ],
 )
 def test_level_has_its_letter(stream: io.StringIO, level: int, letter: str) -> None:
-    logs.setup(package_levels={"*": logs.TRACE}, stream=stream)
+    set_up(package_levels={"*": logs.TRACE}, stream=stream)
     logging.getLogger("raft.consensus.core").log(level, "text")
     assert f" {letter} | raft: text\n" in stream.getvalue()
 
@@ -85,14 +88,14 @@ def test_package_of_a_logger_is_that_of_its_nearest_parent(name: str, package: s
 
 
 def test_setup_without_debug_hides_debug_lines(stream: io.StringIO) -> None:
-    logs.setup(stream=stream)
+    set_up(stream)
     assert not logging.getLogger("raft.consensus.core").isEnabledFor(logging.DEBUG)
-    logs.setup({"*": logging.DEBUG}, stream)
+    set_up(stream, {"*": logging.DEBUG})
     assert logging.getLogger("raft.consensus.core").isEnabledFor(logging.DEBUG)
 
 
 def test_package_level_does_not_affect_subpackages(stream: io.StringIO) -> None:
-    logs.setup(package_levels={"raft": logging.DEBUG, "etcdserver": logging.ERROR}, stream=stream)
+    set_up(package_levels={"raft": logging.DEBUG, "etcdserver": logging.ERROR}, stream=stream)
     logging.getLogger("raft.consensus.core").debug("one")
     logging.getLogger("raft.transport.peer").debug("two")
     logging.getLogger("pyetcd.server").warning("three")
@@ -104,8 +107,8 @@ def test_package_level_does_not_affect_subpackages(stream: io.StringIO) -> None:
 
 
 def test_setup_twice_writes_each_line_once(stream: io.StringIO) -> None:
-    logs.setup(stream=io.StringIO())
-    logs.setup(stream=stream)
+    set_up(io.StringIO())
+    set_up(stream)
     logging.getLogger("raft").info("once")
     assert stream.getvalue().count("once") == 1
 
@@ -113,7 +116,7 @@ def test_setup_twice_writes_each_line_once(stream: io.StringIO) -> None:
 def test_text_with_newlines_cannot_forge_a_log_line(stream: io.StringIO) -> None:
     """The log contains texts from the network, such as answers of other servers."""
     forged = "x\n2026-12-17 17:00:00.000000 C | etcdserver: remove the data-dir\x1b[31m\u2028"
-    logs.setup(stream=stream)
+    set_up(stream)
     logging.getLogger("raft").warning("answer: %s", forged)
     try:
         raise ValueError(forged)
@@ -130,16 +133,10 @@ def test_text_with_newlines_cannot_forge_a_log_line(stream: io.StringIO) -> None
     assert "    ValueError: x" in lines
 
 
-def test_logging_to_a_closed_stream_does_not_raise(stream: io.StringIO) -> None:
-    logs.setup(stream=stream)
-    stream.close()
-    logging.getLogger("raft").info("lost")
-
-
 def test_mistake_in_a_log_call_does_not_fail_its_caller(
     stream: io.StringIO, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    logs.setup(stream=stream)
+    set_up(stream)
     logging.getLogger("raft").info("%d entries", None)
     logging.getLogger("raft").info("next")
     assert stream.getvalue().endswith(" I | raft: next\n")

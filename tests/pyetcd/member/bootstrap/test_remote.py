@@ -98,13 +98,13 @@ async def test_trailing_dot_does_not_change_the_host(monkeypatch: pytest.MonkeyP
     assert await same_urls(("http://h.example.:1",), ("http://h.example:1",), network)
     rows = [(socket.AF_INET, 0, 0, "", (ip, 0)) for ip in ("1.0.0.2", "1.0.0.1")]
 
-    async def find(host: str, *_: object, **options: object) -> list[Any]:
+    def find(host: str, *_: object, **options: object) -> list[Any]:
         if host != "h.example":
             raise socket.gaierror(socket.EAI_NONAME, "unknown")
         rows.reverse()  # as DNS servers do
         return rows
 
-    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", find)
+    monkeypatch.setattr(socket, "getaddrinfo", find)
     assert [await resolve_host(host) for host in ("h.example.", "h.example")] == ["1.0.0.1"] * 2
 
 

@@ -1,0 +1,61 @@
+"""Jobs that fail or hang leave nothing behind, and work again afterwards."""
+
+import asyncio
+import threading
+import weakref
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from pyetcd.base.system import side_thread
+from pyetcd.base.system.side_thread import BackgroundFile, SideThread
+from tests.support.polling import until
+
+pytestmark = pytest.mark.asyncio
+
+
+async def test_callers_that_give_up_queue_no_jobs_behind_a_hung_one() -> None:
+    thread, responds, calls = SideThread("test"), threading.Event(), []
+    for _ in range(5):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await thread.run(lambda: calls.append(responds.wait()))
+    responds.set()
+    assert await thread.run(lambda: len(calls)) == 1
+
+
+async def test_data_of_a_failed_job_is_freed_without_the_garbage_collector() -> None:
+    held: weakref.WeakSet[threading.Event] = weakref.WeakSet()
+
+    def fail() -> None:
+        held.add(data := threading.Event())
+        raise OSError(data)
+
+    with suppress(OSError):
+        await SideThread("test").run(fail)
+    assert not held
+
+
+async def test_only_the_latest_content_waits_for_a_hung_disk(tmp_path: Path, monkeypatch) -> None:
+    file, responds, saved = BackgroundFile(tmp_path / "file"), threading.Event(), []
+    monkeypatch.setattr(
+        side_thread, "replace_file", lambda _, data: (saved.append(data), responds.wait())
+    )
+    for content in (b"first", b"second", b"third"):
+        file.save(content)
+        await until(lambda: saved)
+    responds.set()
+    await until(lambda: b"third" in saved)
+    assert saved == [b"first", b"third"]
+
+
+async def test_refused_file_is_saved_later(tmp_path: Path, monkeypatch, caplog) -> None:
+    monkeypatch.setattr(side_thread, "RETRY_SECONDS", 0.001)
+    path = tmp_path / "file"
+    path.mkdir()
+    BackgroundFile(path).save(b"content")
+    await until(lambda: caplog.text)
+    path.rmdir()
+    await until(path.exists)
+    assert (path.read_bytes(), caplog.text.count("cannot write")) == (b"content", 1)

@@ -24,6 +24,7 @@ from pyetcd.member.environment import Environment
 from pyetcd.member.initial_root import InitialRoot, has_only_initial_root
 from pyetcd.member.known_users import KnownUsers
 from pyetcd.member.listeners import Listeners
+from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.monitoring.cluster_health import ClusterHealth
 from pyetcd.monitoring.disk_probes import ScrapeProbes
 from pyetcd.monitoring.full_disks import FullDisks
@@ -72,7 +73,7 @@ class Host(NamedTuple):
     storage: raft.StorageConfig | None = None
     # Whether this is the first start of one of the cluster's initial members
     is_new: bool = False
-    metrics: Callable[[], Iterable[Metric]] = tuple
+    metrics: Callable[[], Iterable[Metric]] = certificate_metrics
     # Called with a bug in a connection, which by default is only logged
     on_crash: Callable[[BaseException], None] | None = None
 

@@ -7,7 +7,8 @@ from dataclasses import asdict, dataclass, field, fields
 from typing import Final, TypeAlias
 
 from pyetcd.base.system.memory import anonymous_memory
-from pyetcd.monitoring.metric import Collect, Metric
+from pyetcd.config import Config
+from pyetcd.monitoring.metric import Collect, Metric, Rows
 from pyetcd.monitoring.tolerance import observe_members
 from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
@@ -157,6 +158,17 @@ def _is_valid_item(name: str, item: object) -> bool:
     return _is_valid(item, str if name in ("alarms", "alarm_owners", "unusable_crls") else int)
 
 
+def _disabled_features(config: Config) -> tuple[str, ...]:
+    """Return the prefixes of the metrics that a member with these settings does not have."""
+    settings = {
+        "audit_": config.audit,
+        "backup_": config.backups,
+        "backup_changes_": config.backups and config.backups.changes_seconds,
+        "crl_": config.client_tls.crl_file or config.peer_tls.crl_file,
+    }
+    return tuple(prefix for prefix, setting in settings.items() if not setting)
+
+
 @dataclass(eq=False, repr=False)
 class Reporter:
     server: MemberServer
@@ -174,21 +186,26 @@ class Reporter:
             for metric in self.metrics()
             if isinstance(metric, Metric)
         }
+        absent = _disabled_features(server.config)
+
+        def rows_of(name: str) -> Rows:
+            # Any other missing metric is a bug, which must not pass for good health.
+            return [] if name.startswith(absent) else rows[f"pyetcd_{name}"]
 
         def total(name: str) -> float:
-            return float(sum(value for _, value in rows.get(f"pyetcd_{name}", [])))
+            return float(sum(value for _, value in rows_of(name)))
 
         def backup(name: str) -> float:
             return total(f"backup_{name}")
 
-        expiries = rows.get("pyetcd_certificate_expiry_timestamp_seconds", [])
+        expiries = rows_of("certificate_expiry_timestamp_seconds")
         (certificate,), expiry = min(expiries, key=lambda row: row[1], default=(("",), 0))
         crls = {
             port: f"{count:.0f} revoked (checksum {checksum})"
-            for (port, checksum), count in rows.get("pyetcd_crl_revoked_certificates", [])
+            for (port, checksum), count in rows_of("crl_revoked_certificates")
             if count
         }
-        unusable_crls = rows.get("pyetcd_crl_file_unusable", [])
+        unusable_crls = rows_of("crl_file_unusable")
         disk_seconds = server.node.disk_durations.write_seconds
         reasons = server.reasons(REPORT)
         problems = [reason for reason in reasons if reason in (FAILED, NOT_READY, BEHIND)]
@@ -241,9 +258,7 @@ class Reporter:
             backups_shortened_to=backup("shortened_to_timestamp_seconds"),
             are_backups_paused=bool(backup("paused")),
             is_backup_space_low=bool(backup("space_low")),
-            backup_location="".join(
-                label for (label,), _ in rows.get("pyetcd_backup_deletion_failing", [])
-            ),
+            backup_location="".join(label for (label,), _ in rows_of("backup_deletion_failing")),
             is_pruning_failing=bool(backup("deletion_failing")),
             open_api=self.open_api(),
             is_log_failing=bool(total("log_output_failing")),

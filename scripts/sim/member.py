@@ -138,6 +138,7 @@ class SimulatedMember:
                 self._listener.start().send(None)
         self.server, self.state, self.v3_state = parts.server, parts.v2, parts.v3
         self.applier, self.v3_api = self.server.applier, parts.v3_api
+        self.metrics = parts.metrics
         etcd.v3_history.observe(self.v3_state.store)
         if etcd.load.connection_bytes:
             self._listener.budget.limit = etcd.load.connection_bytes

@@ -203,9 +203,10 @@ class VerdictCheck:
         ]
 
     def _verdicts(self) -> dict[int, Verdict]:
+        members = {server_id: self._members[server_id] for server_id in self._responding()}
         reports = {
-            server_id: Reporter(self._members[server_id].server, list, lambda: iter(())).report()
-            for server_id in self._responding()
+            server_id: Reporter(member.server, list, member.metrics).report()
+            for server_id, member in members.items()
         }
         return {own.id: judge(own, self._observe(own, reports)) for own in reports.values()}
 

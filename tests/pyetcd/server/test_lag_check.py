@@ -87,7 +87,10 @@ def late_snapshot(
 
 def verdict_of(cluster: SimulatedCluster, member: SimulatedMember) -> Verdict:
     servers = [running.server for running in cluster.running()]
-    reports = {server.member_id: Reporter(server, list, list).report() for server in servers}
+    reports = {
+        running.server.member_id: Reporter(running.server, list, running.metrics).report()
+        for running in cluster.running()
+    }
     observed = [
         Observed(server.member_id, server.name, server.is_learner, reports[server.member_id])
         for server in servers

@@ -129,10 +129,14 @@ class Runner:
             if number in self._durations
         }
 
-        def rank(number: int) -> tuple[bool, bool, bool, float]:
+        # One case of each test finds more than all cases of one test.
+        samples = {self._tests[number].location[:2]: number for number in sorted(candidates)}
+
+        def rank(number: int) -> tuple[bool, bool, bool, bool, float]:
             test = self._tests[number].path
             return (
                 not self._catches[mutant.path, number],
+                samples[self._tests[number].location[:2]] != number,
                 source.stem not in test.stem,
                 str(source.parent) not in str(test.parent),
                 self._durations[number],

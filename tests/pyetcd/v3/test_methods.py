@@ -33,6 +33,7 @@ from pyetcd.v3.row import Json, Lifetime, Row, Served, Touches, by_name, by_requ
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.filled import KEY, LEASE, filled
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
+from tests.pyetcd.v3.shapes import placements
 
 every_row = pytest.mark.parametrize("row", METHODS.values(), ids=METHODS)
 
@@ -257,3 +258,7 @@ def test_request_class_that_is_guarded_in_two_ways_is_an_error(column):
 def test_routes_that_pyetcdctl_caches_match_the_table(request_class):
     name = by_request(METHODS.values())[request_class].name
     assert route_of(request_class(), name) == route_of(request_class())
+
+
+def test_transaction_counts_as_a_write_wherever_its_write_is():
+    assert not any(map(METHODS["KV.Txn"].only_reads, placements(PutRequest(), RangeRequest())))

@@ -2,21 +2,36 @@
 
 import time
 import tracemalloc
-from itertools import count
+from contextlib import nullcontext
+from itertools import count, product
 
 import pytest
 
 from pyetcd.ctl.v3.transactions import nested
+from pyetcd.protocol.messages import DecodeError
 from pyetcd.protocol.messages.rpc import (
     Compare,
+    CompareTarget,
     DeleteRangeRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
+    SortOrder,
+    SortTarget,
     TxnRequest,
 )
+from pyetcd.protocol.messages.wire import MAX_DEPTH
 from pyetcd.protocol.v3_errors import V3Error
-from pyetcd.v3.machine.requests import check_fields, check_txn, max_fields
+from pyetcd.v3.machine.requests import (
+    check_fields,
+    check_range,
+    check_txn,
+    count_operations,
+    max_fields,
+    ranges_read,
+    txn_bytes,
+)
+from tests.pyetcd.v3.shapes import placements, request_in
 
 
 def put(key: bytes, **options: object) -> RequestOp:
@@ -45,8 +60,6 @@ A, B = put(b"a"), put(b"b")
         ([put(b"")], "key is not provided"),
         ([delete(b"")], "key is not provided"),
         ([RequestOp()], "key not found"),
-        ([get(b"a", sort_order=3)], "invalid sort option"),
-        ([get(b"a", sort_target=-1)], "invalid sort option"),
         ([put(b"a", value=b"1", ignore_value=True)], "value is provided"),
         ([put(b"a", lease=1, ignore_lease=True)], "lease is provided"),
         ([A, B, A, B, A], "too many operations"),
@@ -58,13 +71,6 @@ def test_invalid_transaction_is_refused(operations: list[RequestOp], message: st
     for request in (TxnRequest(success=operations), TxnRequest(failure=operations)):
         with pytest.raises(V3Error, match=message):
             check_txn(request, max_operations=4)
-
-
-def test_fields_of_nested_transactions_count_together() -> None:
-    request = TxnRequest(success=[txn(*[A] * 9, failure=(B,) * 9)] * 5).encode()
-    check_fields(TxnRequest, request, limit=200)
-    with pytest.raises(V3Error, match="too many operations"):
-        check_fields(TxnRequest, request, limit=150)
 
 
 def test_nested_transactions_can_write_more_than_they_can_read() -> None:
@@ -150,18 +156,82 @@ def test_large_transaction_is_checked_quickly() -> None:
     assert time.process_time() - start < 5
 
 
-def test_comparison_without_key_is_refused() -> None:
-    with pytest.raises(V3Error, match="key is not provided"):
-        check_txn(TxnRequest([Compare()]), max_operations=4)
+def parts_of(request: object, kind: type) -> list:
+    """Return the messages of a class in a transaction, at any depth."""
+    found = [request] if isinstance(request, kind) else []
+    if isinstance(request, TxnRequest):
+        for part in (*request.compare, *map(request_in, request.success + request.failure)):
+            found += parts_of(part, kind)
+    return found
 
 
-@pytest.mark.parametrize(
-    ("request_", "can_write"),
-    [
-        (TxnRequest(success=[get(b"a"), txn(get(b"a"))]), False),
-        (TxnRequest(success=[get(b"a")], failure=[A]), True),
-        (TxnRequest(success=[txn(delete(b"a"))]), True),
-    ],
-)
-def test_transaction_can_write_if_a_branch_writes(request_: TxnRequest, can_write: bool) -> None:
-    assert check_txn(request_, max_operations=4).can_write == can_write
+PARTS = [
+    PutRequest(b"put", b"value"),
+    DeleteRangeRequest(b"a"),
+    RangeRequest(b"a"),
+    RangeRequest(b"a", b"b"),
+    TxnRequest([Compare(key=b"a")] * 3),
+    *(
+        TxnRequest([Compare(key=b"a"), Compare(target=target, key=b"a", range_end=b"b")])
+        for target in (CompareTarget.MOD, CompareTarget.VALUE)
+    ),
+]
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+@pytest.mark.parametrize("part", PARTS, ids=repr)
+def test_summaries_of_a_transaction_include_each_part_wherever_it_is(part) -> None:
+    for request in placements(part, RangeRequest(b"other")):
+        kinds = PutRequest, DeleteRangeRequest, RangeRequest, Compare, TxnRequest
+        puts, deletions, reads, compares, txns = (parts_of(request, kind) for kind in kinds)
+        operations = len(puts + deletions + reads + txns) - 1
+        content = check_txn(request, max_operations=16)
+        assert content.can_write == bool(puts or deletions)
+        assert content.has_ranges == any(read.range_end for read in reads + compares)
+        assert content.reads == len(reads)
+        assert content.cost == operations + len(compares) + 2 * len(reads)
+        assert txn_bytes(request, 100) == 108 * len(puts)
+        lists = [(inner.compare, inner.success, inner.failure) for inner in txns]
+        longest = sum(max(map(len, three)) for three in lists)
+        assert count_operations(request) == longest
+        check_txn(request, longest)
+        with pytest.raises(V3Error, match="too many operations"):
+            check_txn(request, longest - 1)
+        reads += [
+            RangeRequest(b"a", b"b", keys_only=compare.target != CompareTarget.VALUE)
+            for compare in compares
+            if compare.range_end
+        ]
+        found = ranges_read(request, request.success + request.failure)
+        assert sorted(map(repr, found)) == sorted(map(repr, reads))
+        fields = 2 * operations + len(compares)
+        assert check_fields(TxnRequest, request.encode(), fields) == fields
+        with pytest.raises(V3Error, match="too many operations"):
+            check_fields(TxnRequest, request.encode() + b"\xff", fields - 1)
+
+
+def test_comparison_without_key_is_refused_wherever_it_is() -> None:
+    for request in placements(TxnRequest([Compare(key=b"a"), Compare()]), RangeRequest(b"a")):
+        with pytest.raises(V3Error, match="key is not provided"):
+            check_txn(request, max_operations=9)
+
+
+def test_range_accepts_exactly_the_sort_options_of_the_protocol() -> None:
+    for order, target in product(range(-1, 7), repeat=2):
+        request = RangeRequest(b"a", revision=-1, sort_order=order, sort_target=target)
+        is_valid = order in [*SortOrder] and target in [*SortTarget]
+        with nullcontext() if is_valid else pytest.raises(V3Error, match="invalid sort option"):
+            check_range(request)
+            assert request.revision == 0
+
+
+def test_counting_fields_has_limits_that_leave_room_for_valid_requests() -> None:
+    assert 1000 < max_fields(1) < max_fields(1000)
+    assert check_fields(PutRequest, b"\x22\x01\xff" * 2000, 9000) == 2000
+    request = txn()
+    for _ in range(MAX_DEPTH):
+        request = txn(request)
+    check_fields(TxnRequest, request.request_txn.encode(), 2 * MAX_DEPTH)
+    with pytest.raises(DecodeError, match="nested"):
+        check_fields(TxnRequest, TxnRequest(success=[request]).encode(), 2 * MAX_DEPTH + 2)

@@ -289,3 +289,11 @@ def test_cache_of_merged_permissions_is_bounded(monkeypatch):
         auth.users[f"{number}"] = User(None, ("shared", f"own {number}"))
     assert all(auth.access_of(name).readable.contain(bytes(1000)) for name in auth.users)
     assert len(auth._ranges) == len(auth._accesses) <= 3
+
+
+def test_size_counts_every_name_and_key_and_an_overhead_for_each() -> None:
+    def size(role: str = "r", key: bytes = b"a", end: bytes = b"b") -> int:
+        return auth_after(AddRole(role), GrantPermission(role, key, end, Type.READ)).size
+
+    assert size() > 500
+    assert size("r" * 101) == size(key=b"a" * 101) == size(end=b"b" * 101) == size() + 100

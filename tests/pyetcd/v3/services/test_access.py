@@ -17,9 +17,9 @@ from tests.pyetcd.v3.shapes import every, placements, request_in
 
 pytestmark = pytest.mark.slow
 
-# Each letter stands for all keys that start with it. alice may read c and d, and write d and e.
+# Each letter stands for all keys that start with it. Either permission can end within a range.
 KEYS = [b"b", b"c", b"d", b"e", b"f"]
-READABLE, WRITABLE = {b"c", b"d"}, {b"d", b"e"}
+READABLE, WRITABLE = {b"b", b"c", b"d"}, {b"b", b"d", b"e"}
 RANGES = [(key, end) for key in KEYS[:4] for end in (b"", b"\0", *KEYS[KEYS.index(key) + 1 :])]
 LEASES = dict(enumerate([(), (b"d",), (b"c", b"d"), (b"d", b"e"), (b"d", b"f")], start=1))
 LEASE_IDS = [0, *LEASES, 99]
@@ -27,7 +27,7 @@ READ = rpc.RangeRequest(b"d")
 # The methods that have no key, and that a user without permissions may call
 OPEN = {
     *("Auth.Authenticate", "Auth.AuthStatus", "Cluster.MemberList", "Maintenance.Status"),
-    *("Health.Check", "Health.Watch", "History.Moment", "KeyFile.Parse", "Candidates.List"),
+    *("Health.Check", "Health.Watch", "History.Moment", "Candidates.List"),
     *(f"Browse.{name}" for name in ("Caller", "Children", "Outline", "Usage", "Search")),
 }
 
@@ -35,9 +35,11 @@ OPEN = {
 @pytest.fixture
 def world() -> Secured:
     world = secured()
-    for role, kind, key, end in (("q", Type.READ, b"c", b"e"), ("s", Type.WRITE, b"d", b"f")):
+    for role, kind, keys in (("q", Type.READ, READABLE), ("s", Type.WRITE, WRITABLE)):
         world.as_root(auth.AuthRoleAddRequest(role))
-        world.as_root(auth.AuthRoleGrantPermissionRequest(role, Permission(kind, key, end)))
+        for key in sorted(keys):
+            permission = Permission(kind, key, KEYS[KEYS.index(key) + 1])
+            world.as_root(auth.AuthRoleGrantPermissionRequest(role, permission))
         world.as_root(auth.AuthUserGrantRoleRequest("alice", role))
     for lease_id, keys in LEASES.items():
         world.as_root(lease.LeaseGrantRequest(1000, lease_id))
@@ -156,7 +158,8 @@ def test_user_sees_only_their_own_account_and_roles_and_cannot_change_alarms(wor
 
 def test_all_other_methods_are_denied_unless_they_are_listed_as_open(world):
     for name, row in METHODS.items():
-        if not name.startswith("Lease."):
+        # Parsing takes a real thread, for which virtual time would not wait.
+        if not name.startswith(("Lease.", "KeyFile.Parse")):
             request = filled(row.method.request, flags=True)
             assert denials(world, name, [request]) == [name not in OPEN], name
 
@@ -166,3 +169,7 @@ def test_watch_without_a_key_needs_permission_for_the_smallest_key(world):
     assert denials(world, "Watch.Watch", [watch]) == [True]
     world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"\0")))
     assert denials(world, "Watch.Watch", [watch]) == [False]
+
+
+def test_empty_operation_is_invalid_rather_than_denied(world):
+    assert denials(world, "KV.Txn", [rpc.TxnRequest(success=[rpc.RequestOp()])]) == [False]

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from itertools import count
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -65,3 +66,21 @@ def test_tokens_of_many_streams_are_renewed_in_several_iterations() -> None:
 @pytest.mark.parametrize("streams", [1, 250])
 def test_tokens_with_a_fixed_expiry_are_not_renewed(streams: int) -> None:
     assert sum(uses_by_iteration(Tokens(expire_unused=False), streams, iterations=4)) == 0
+
+
+@pytest.mark.sources_only("replaces the server of a member")
+@pytest.mark.parametrize(("ttl", "interval"), [(1, 1), (9, 3)])
+def test_streams_share_one_timer_which_stops_with_the_last_of_them(ttl, interval) -> None:
+    server, state = Mock(), V3State()
+    guard = Guard(server, state, Tokens(expire_unused=True), ttl)
+    calls = [RecordedCall(WatchResponse, {"token": "t"}) for _ in range(2)]
+    for is_enabled in (False, True):
+        state.auth.enabled = is_enabled
+        assert not server.call_later.called
+        for call in calls:
+            guard.add_stream(call)
+    for call in calls:
+        guard.remove_stream(call)
+    seconds, callback = server.call_later.call_args.args
+    callback()
+    assert (seconds, server.call_later.call_count) == (interval, 1)

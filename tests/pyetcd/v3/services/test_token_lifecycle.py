@@ -1,7 +1,10 @@
 """After any two events, a token and its open watch have the access that a simple model predicts."""
 
+from contextlib import nullcontext
 from dataclasses import dataclass
+from hashlib import blake2b
 from itertools import product
+from unittest.mock import Mock
 
 import pytest
 
@@ -9,6 +12,11 @@ from pyetcd.config import JwtConfig
 from pyetcd.protocol.messages import auth_service as api
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.v3_errors import V3Error
+from pyetcd.v3.machine.users import V3Auth
+from pyetcd.v3.services.tokens import SimpleTokens
+from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
+from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.v3.services.secured import REVOCATION, Secured, authenticate, secured
 
 JOIN = api.AuthUserGrantRoleRequest("alice", "r")
@@ -89,3 +97,23 @@ def test_token_follows_every_pair_of_changes_to_its_user(first, is_signed, tmp_p
             check(world, model)
             assert any(response.events for response in watch.take()) == is_watching, pair
         stream.on_cancel()
+
+
+@pytest.mark.sources_only("replaces the server of a member")
+@pytest.mark.parametrize("ttl", [100, 2 * MAX_TTL])
+@pytest.mark.parametrize("percent", [0, 10, 11, 99, 100, 101])
+def test_token_is_renewed_once_after_a_tenth_of_its_ttl_and_refused_after_all_of_it(ttl, percent):
+    """The log may take longer to remove the token, for example without a leader."""
+    auth, issued, proposed = V3Auth(), [], []
+    auth.add_user("alice", "hash")
+    server = Mock(propose=lambda command, done: done(change_auth(auth, command)))
+    tokens = SimpleTokens(server, auth, ttl)
+    tokens.issue("alice", issued.append)
+    server.propose = lambda command, _: proposed.append(command)
+    server.cluster_time = lambda: min(ttl, MAX_TTL) * NANOSECONDS * percent // 100
+    for token in issued * 2:
+        with pytest.raises(V3Error) if percent >= 100 else nullcontext():
+            assert tokens.identify(token).user == "alice"
+    assert len(proposed) == (10 < percent < 100)
+    # Members of other releases must find the same digest.
+    assert [*auth.tokens] == [blake2b(issued[0].encode(), digest_size=32).digest()]

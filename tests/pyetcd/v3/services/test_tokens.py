@@ -207,3 +207,11 @@ def test_mismatched_key_pair_is_rejected(pairs, tmp_path):
     other.write_bytes(key.public_bytes(PEM, PublicFormat.SubjectPublicKeyInfo))
     with pytest.raises(TlsError, match="does not belong to"):
         create("ES256", pairs["ES256"][0], 60, other)
+
+
+@pytest.mark.sources_only("replaces a constant")
+def test_cache_of_verified_tokens_is_bounded(tokens, monkeypatch):
+    monkeypatch.setattr("pyetcd.v3.services.tokens._MAX_VERIFIED", 2)
+    for user in "abca":
+        assert tokens.identify(sign(CLAIMS | {"username": user})).user == user
+    assert len(tokens._verified) == 2

@@ -149,3 +149,9 @@ def test_transaction_is_rejected_if_it_could_change_a_key_twice(client, branch):
             assert outcome == DUPLICATE_KEY, listed
         else:
             assert isinstance(outcome, rpc.TxnResponse), listed
+
+
+def test_unknown_target_compares_as_equal(client):
+    txns = [rpc.TxnRequest([rpc.Compare(result, 9, b"a")]) for result in rpc.CompareResult]
+    expected = [result.name == "EQUAL" for result in rpc.CompareResult]
+    assert [response.succeeded for response in outcomes(client, txns)] == expected

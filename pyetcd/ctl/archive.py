@@ -167,8 +167,9 @@ def read_source(
     When repeating another member's restore, `is_expected` recognizes the salt of its data.
     """
     source, *others = sources
-    # The first member's restore has already checked a source that `--same-as` repeats.
-    needs_proof = goal.keeps_history and goal.last_index is None
+    # The first member's restore has already checked a source that `--same-as` repeats, and an
+    # earlier state is not meant to have the last write.
+    needs_proof = goal.keeps_history and goal.last_index is None and not at
     if needs_proof and not any(_is_one_backup(each) or full_backups(each) for each in sources):
         for each in sources:
             reject_parent(open_location(each))

@@ -278,7 +278,7 @@ async def test_restart_revokes_the_record_of_a_stop_even_if_no_file_can_be_creat
 
 
 @virtual
-async def test_move_is_refused_for_an_earlier_time_or_without_continuous_backup(
+async def test_move_needs_the_last_write_unless_an_earlier_time_is_requested(
     tmp_path: Path,
 ) -> None:
     async with Site(tmp_path, 1) as site:
@@ -286,7 +286,9 @@ async def test_move_is_refused_for_an_earlier_time_or_without_continuous_backup(
         earlier = int(site.now) - 2
         await site.write()
         await stop(*site.machines)
-        site.assert_refuses("the restore ends at", site.location, f"--at=@{earlier}")
+        status, _, errors = site.try_move(site.location, f"--at=@{earlier}")
+        assert (status, "the backups extend beyond this state" in errors) == (0, True), errors
+        assert content_of(read(site.target)[2]).keys() < site.keys
         await site.run("--backup-changes-interval=0")
         await stop(*site.machines)
         site.assert_refuses("the restore ends at")

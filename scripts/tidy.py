@@ -14,12 +14,13 @@ from symtable import SymbolTable, symtable
 from pyetcd.ctl.commands import SHARED, V2, V3
 
 PACKAGES = ("raft", "pyetcd")
-# Modules for users and PyInstaller, the script that `pyetcd apply` uploads, the checks that tests
+# Modules for users and PyInstaller, the scripts that `pyetcd apply` uploads, the checks that tests
 # run after each step of raft, and the commands of pyetcdctl, which are imported by name.
 ROOTS = {
     "pyetcd.cli",
     "pyetcd.ctl",
     "pyetcd.ctl.utl",
+    "pyetcd.deployment.apply.check_backups",
     "pyetcd.deployment.apply.check_settings",
     "pyetcd.embed",
     "pyetcd.errors",

@@ -1,6 +1,7 @@
 """The flags of the audit log."""
 
 import os
+import re
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -47,5 +48,10 @@ def _prefixes(settings: Settings, name: str) -> tuple[bytes, ...]:
         if word != "*" and word.endswith("*"):
             raise ConfigError(
                 f"--{name} {word}: prefixes are not patterns; use {word.rstrip('*') or '*'}"
+            )
+        if re.search(r"""[\s"'`\u2018-\u201e]""", word):
+            settings.warn(
+                f"--{name}: the prefix {word!r} matches only keys with those quotes or spaces;"
+                " separate prefixes with commas, and do not quote them individually"
             )
     return tuple(b"" if word == "*" else os.fsencode(word) for word in words)

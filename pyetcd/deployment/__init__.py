@@ -8,14 +8,17 @@ clients.py       the lists of clients and proxies, and the prefixes that clients
 balancers.py     the list of load balancers
 settings.py      the format of environment files, and the edits that people make in them
 overrides.py     each member's settings, from the shared ones and its own overrides
-validation/      refuses invalid settings
+validation/      refuses invalid settings, and warns about unlikely ones
 credentials.py   the certificates, CA bundles and revocation lists in each folder
 authority.py     certificate authorities, and the certificates that they issue
 ledger.py        the record of all certificates, and of who has had them
+history.py       stores that record so that no merge loses any of it
 inventory.py     describes that record to the user
 revocation.py    the lists of revoked certificates
 rotation.py      the stages in which the CAs are replaced
 sharing.py       keeps the secrets private and current while a team shares the folder
+conflicts.py     resolves git's merge conflicts in the files that the commands maintain
+git.py           reads earlier versions of those files
 adoption.py      recognizes the files that earlier releases have generated
 draft.py         collects changes to the folders, and knows which files have been edited
 journal.py       writes those changes, and completes them after a crash

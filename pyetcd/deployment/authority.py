@@ -127,10 +127,7 @@ class KeyPair(NamedTuple):
 
     @property
     def identifier(self) -> x509.AuthorityKeyIdentifier:
-        # Verifiers compare this with the CA's own identifier, which other tools derive differently.
-        if identifier := _extension(self.certificate, x509.SubjectKeyIdentifier):
-            return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
-        return x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
+        return x509.AuthorityKeyIdentifier(key_id(self.certificate), None, None)
 
     def check_authority(self) -> None:
         """Raise ValueError unless certificates that this pair issues would be accepted."""
@@ -238,6 +235,13 @@ def issuer_id(certificate: x509.Certificate) -> bytes:
     """Return the identifier of the key that has signed a certificate, or b"" if it has none."""
     identifier = _extension(certificate, x509.AuthorityKeyIdentifier)
     return (identifier and identifier.key_identifier) or b""
+
+
+def key_id(authority: x509.Certificate) -> bytes:
+    """Return the `issuer_id` of the certificates that a CA issues."""
+    # Other tools derive the identifier differently, so a CA's own takes precedence.
+    identifier = _extension(authority, x509.SubjectKeyIdentifier)
+    return (identifier or x509.SubjectKeyIdentifier.from_public_key(authority.public_key())).digest
 
 
 def has_key(certificate: x509.Certificate, key: PrivateKey) -> bool:

@@ -16,6 +16,7 @@ from pyetcd.deployment.balancers import parse_hosts
 from pyetcd.deployment.clients import check_prefix
 from pyetcd.deployment.draft import locked
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.git import is_in_git
 from pyetcd.deployment.in_place import is_running
 from pyetcd.deployment.inventory import certificate_table, describe_gap, describe_predecessors
 from pyetcd.deployment.layout import (
@@ -32,7 +33,6 @@ from pyetcd.deployment.layout import (
 from pyetcd.deployment.machines import ADMIN, PEER_PORT, Host, Machine, endpoints, parse_machines
 from pyetcd.deployment.rotation import TRUSTING
 from pyetcd.deployment.settings import DEFAULT_BACKUP_DIR
-from pyetcd.deployment.sharing import is_in_git
 from pyetcd.protocol.majority import majority_of
 
 USAGE: Final = f"""\

@@ -22,6 +22,7 @@ from pyetcd.deployment.authority import (
     trusts,
 )
 from pyetcd.deployment.draft import Draft, Record, digest
+from pyetcd.deployment.history import ISSUED, SUPPLIED
 from pyetcd.deployment.layout import CERTIFICATES, CRL, PEER_CRL, SHARED_SETTINGS, key_file
 from pyetcd.deployment.ledger import Ledger
 from pyetcd.deployment.machines import ADMIN, Host, Machine
@@ -41,16 +42,15 @@ class Credentials:
         self.ca = Authority(draft, admin / client_folder.CA, "client")
         self.peer_ca = Authority(draft, admin / "peer-ca.pem", "peer")
         self.authorities = (self.ca, self.peer_ca)
-        self.ledger = Ledger(draft.state)
+        self.ledger = Ledger(draft, admin)
         # By the names of their files
         self.lists = {
             name: RevocationList(draft, admin / name, authority)
             for name, authority in ((CRL, self.ca), (PEER_CRL, self.peer_ca))
         }
         self._renews = False
-        # The certificates that were issued only because this copy lacks the latest ones, by path.
-        # Each comes with that one's record and digest.
-        self._substitutes: dict[Path, tuple[Record, str]] = {}
+        # The certificates that were issued only because this copy lacks the latest ones, by path
+        self._substitutes: dict[Path, Record] = {}
 
     @property
     def lifetime(self) -> timedelta:
@@ -88,6 +88,20 @@ class Credentials:
         entries = {name: crl.entries for name, crl in self.lists.items()}
         records = self.ledger.records
         return [record for record in records if record.number in entries[CERTIFICATES[record.file]]]
+
+    def is_revoked(self, folder: Path) -> bool:
+        """Return whether the client certificate in a folder is marked for revocation."""
+        found = first_certificate(self._draft.read(folder / client_folder.CERTIFICATE))
+        marked = (record.number for record in self.ledger.records if record.revoked_at)
+        return found is not None and serial_of(found) in marked
+
+    def reconcile(self, holders: Mapping[Path, str]) -> None:
+        """Take into account what other copies of the folder have issued and revoked."""
+        trusted = []
+        for authority in self.authorities:
+            with suppress(ValueError):  # `review` reports a damaged bundle.
+                trusted += authority.trusted
+        self.ledger.reconcile(trusted, {*holders.values()})
 
     def record_gap(self) -> None:
         """Remember that the current CAs may have issued certificates that are not recorded."""
@@ -141,9 +155,9 @@ class Credentials:
 
     def _predates_rotation(self, path: Path, holder: str, certificate: x509.Certificate) -> bool:
         """Return whether another copy has dropped this certificate's CA, and issued a successor."""
-        latest = self.ledger.latest(holder, path.name)
+        issuers = {record.issuer for record in self.ledger.current(holder, path.name).values()}
         ca = self.lists[CERTIFICATES[path.name]].authority
-        if latest is None or latest.issuer == issuer_id(certificate).hex():
+        if issuers <= {issuer_id(certificate).hex()}:
             return False
         return not trusts(ca.bundle, self._draft.require(path))
 
@@ -169,24 +183,27 @@ class Credentials:
         for name, crl in self.lists.items():
             self._draft.generate(folder / name, self._draft.require(crl.path))
 
-    def recover_pair(self, path: Path, certificate_pem: bytes, key_pem: bytes) -> bool:
-        """Use a machine's pair if it is the latest one, which this copy lacked. Return if so."""
+    def recover_pair(self, path: Path, holder: str, certificate_pem: bytes, key_pem: bytes) -> bool:
+        """Use a machine's pair if it is a current one from another copy. Return if so."""
+        draft, substitute = self._draft, self._substitutes.pop(path, None)
         certificate = first_certificate(certificate_pem)
-        latest, generated = self._substitutes.pop(path, (None, ""))
-        if not (latest and certificate and key_pem and serial_of(certificate) == latest.number):
+        current = self.ledger.current(holder, path.name)
+        if certificate is None or certificate == first_certificate(draft.read(path)):
             return False
+        if self._is_supplied(path) or (record := current.get(serial_of(certificate))) is None:
+            return False
+        is_generated = self.ledger.has_issued(record)
+        is_generated |= digest(certificate_pem) == draft.recorded_digest(path)
         try:
             KeyPair.load(certificate_pem, key_pem)
         except ValueError:
             return False
-        substitute = first_certificate(self._draft.read(path))
-        self.ledger.records[:] = [
-            record
-            for record in self.ledger.records
-            if not substitute or record.number != serial_of(substitute)
-        ]
+        if substitute:
+            self.ledger.withdraw(substitute)
+        elif not is_generated:
+            return False  # The user has deleted a supplied pair to get a new one.
         # A pair that another administrator has supplied must not be renewed here either.
-        write = self._draft.generate if digest(certificate_pem) == generated else self._draft.write
+        write = draft.generate_own if is_generated else draft.write
         write(key_file(path), key_pem)
         write(path, certificate_pem)
         return True
@@ -222,10 +239,10 @@ class Credentials:
         """
         draft, key = self._draft, key_file(path)
         is_supplied, revoked = self._is_supplied(path), self.lists[CERTIFICATES[path.name]]
-        ca, latest = revoked.authority, self.ledger.latest(holder, path.name)
+        ca, current = revoked.authority, self.ledger.current(holder, path.name)
         found = first_certificate(draft.read(path))
         # Each administrator has a certificate of their own.
-        is_latest = holder == ADMIN or not latest or (found and serial_of(found) == latest.number)
+        is_current = holder == ADMIN or not current or (found and serial_of(found) in current)
         try:
             pair = KeyPair.load(draft.read(path) or b"", draft.read(key) or b"")
             pair.check(usages, *hosts[:1])
@@ -243,7 +260,7 @@ class Credentials:
                 ) from None
         else:
             if is_supplied:
-                self.ledger.add(holder, path.name, pair.certificate)
+                self.ledger.add(holder, path.name, pair.certificate, SUPPLIED)
                 self._keep(path, ca, pair, None if hosts else name)
                 for host in hosts:
                     if not pair.is_valid_for(host):
@@ -259,15 +276,18 @@ class Credentials:
                     " the old CA's files, and use pyetcd init rotate."
                 )
             is_suitable = issuer.has_issued(pair) and pair.names_exactly(hosts)
-            if is_suitable and is_latest and not self._renews:
+            if is_suitable and is_current and not self._renews:
                 return
         self._substitutes.pop(path, None)
-        if latest and not is_latest and not latest.revoked_at:
-            self._substitutes[path] = latest, draft.recorded_digest(path)
+        # A copy that only catches up must not make the other copies' certificates outdated.
+        original = None if is_current or self._renews else next(iter(current.values()))
         pair = issuer.issue(name, usages, hosts)
-        self.ledger.add(holder, path.name, pair.certificate)
-        draft.generate(key, pair.key_pem)
-        draft.generate(path, pair.certificate_pem)
+        record = self.ledger.add(holder, path.name, pair.certificate, ISSUED, beside=original)
+        if original:
+            self._substitutes[path] = record
+        generate = draft.generate_own if original else draft.generate
+        generate(key, pair.key_pem)
+        generate(path, pair.certificate_pem)
 
     def _keep(self, path: Path, ca: Authority, pair: KeyPair, user: str | None) -> None:
         """Say what follows from keeping a certificate that the user has supplied."""

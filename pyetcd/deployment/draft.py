@@ -19,7 +19,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
-from pyetcd.deployment import InitError, journal, settings
+from pyetcd.deployment import InitError, conflicts, journal, settings
 from pyetcd.deployment.layout import (
     GENERATED_SETTINGS,
     GITIGNORE,
@@ -27,15 +27,17 @@ from pyetcd.deployment.layout import (
     ROOT_PASSWORD,
     SECRET_SETTINGS,
     SETTINGS,
+    STATE,
     admin_folder,
     name_in,
     path_in,
 )
 
-STATE: Final = "state.json"
+# The files in which only a person can resolve a merge conflict
+_EDITED_SUFFIXES: Final = (".env", ".pem", ".endpoints")
 
 
-@dataclass
+@dataclass(unsafe_hash=True)
 class Record:
     """A certificate that someone has had; see ledger.py."""
 
@@ -57,7 +59,10 @@ class Record:
 
 @dataclass
 class State:
-    """What the commands remember between runs. Nobody is meant to edit it."""
+    """What the commands remember between runs. Nobody is meant to edit it.
+
+    Earlier releases refuse a file with other fields, so new facts belong in history.py.
+    """
 
     # Identifies the cluster on its machines, and stays the same when the CAs are rotated
     identity: str = ""
@@ -73,7 +78,7 @@ class State:
     has_served: bool = False
     # Whether only some of the members may have the restored data
     is_restoring: bool = False
-    # In the order in which they were issued or found
+    # Earlier releases replace any certificate that is not its holder's last one here.
     certificates: list[Record] = field(default_factory=list)
     # Until which day each CA may have issued certificates that are not recorded, by its subject
     gaps: dict[str, str] = field(default_factory=dict)
@@ -82,7 +87,7 @@ class State:
 
 
 class Draft:
-    """The files below `root`, as they will be after `save`. Methods raise OSError."""
+    """The files below `root`, as `save` will leave them. Methods raise InitError or OSError."""
 
     def __init__(self, root: Path) -> None:
         """Read the state file. Raises InitError if it is damaged."""
@@ -93,11 +98,13 @@ class Draft:
         # What was on the disk when each file was first read, and when it was changed in the draft
         self._first_read: journal.Changes = {}
         self._replaced: journal.Changes = {}
-        self.state = self._read_state()
         # The digests that each folder has recorded, by file name
         self._records: dict[Path, dict[str, str]] = {}
         # What the user should know, such as the edits that were kept; a dict for its order
         self.notes: dict[str, None] = {}
+        self._resolve_conflicts()
+        content = self.read(self._state_file)
+        self.state = State() if content is None else parse_state(content, self._state_file)
 
     def note(self, text: str) -> None:
         self.notes[text] = None
@@ -107,6 +114,8 @@ class Draft:
         if path in self._changes:
             return self._changes[path]
         content = _read(path)
+        if path.suffix in _EDITED_SUFFIXES and conflicts.has_conflict(content or b""):
+            raise conflicts.unresolved(path)
         self._first_read.setdefault(path, content)
         return content
 
@@ -149,6 +158,11 @@ class Draft:
             self.state.digests.pop(self._key(path), None)
         else:
             self.record(path, content)
+
+    def generate_own(self, path: Path, content: bytes) -> None:
+        """Like `generate`, for a version that does not supersede those of other copies."""
+        self.write(path, content)
+        self.record_own(path, content)
 
     def record(self, path: Path, content: bytes) -> None:
         """Remember that this is a file's latest content."""
@@ -250,17 +264,30 @@ class Draft:
                 if folder != self._admin:
                     self.write(folder / GITIGNORE, b"*\n" if kept else None)
 
-    def _read_state(self) -> State:
-        content = self.read(self._state_file)
-        with suppress(TypeError, ValueError):
-            state = State() if content is None else State(**json.loads(content))
-            if [*map(type, vars(state).values())] == [*map(type, vars(State()).values())]:
-                state.certificates = [Record(**record) for record in vars(state)["certificates"]]
-                return state
-        raise InitError(
-            f"{self._state_file} is damaged, or from a newer pyetcd; restore it from your backup,"
-            " or upgrade pyetcd on this machine"
-        )
+    def _resolve_conflicts(self) -> None:
+        for name in conflicts.RESOLVABLE:
+            path = self._admin / name
+            if (content := _read(path)) and conflicts.has_conflict(content):
+                self._first_read[path] = self._replaced[path] = content
+                self._changes[path] = conflicts.resolve(path, content)
+        if names := ", ".join(path.name for path in self._changes):
+            self.note(
+                f"Git has left a merge conflict in {names}. The changes of both sides are kept;"
+                " commit the folder after pyetcd apply."
+            )
+
+
+def parse_state(content: bytes, path: Path) -> State:
+    """Raises InitError if the content of the state file is invalid."""
+    with suppress(TypeError, ValueError):
+        state = State(**json.loads(content))
+        if [*map(type, vars(state).values())] == [*map(type, vars(State()).values())]:
+            state.certificates = [Record(**record) for record in vars(state)["certificates"]]
+            return state
+    raise InitError(
+        f"{path} is damaged, or from a newer pyetcd; restore it from your backup, or upgrade pyetcd"
+        " on this machine"
+    )
 
 
 def _encode(content: object) -> bytes:

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Self
 
 from pyetcd.client import client_folder
-from pyetcd.deployment import InitError, adoption, settings, sharing
+from pyetcd.deployment import InitError, adoption, git, settings, sharing
 from pyetcd.deployment.balancers import read_balancers
 from pyetcd.deployment.clients import ClientList
 from pyetcd.deployment.credentials import Credentials
@@ -66,7 +66,7 @@ class ClusterFolder:
         self.state = self.draft.state
         self.notes = self.draft.notes
         sharing.protect_secrets(self.draft, self.admin)
-        sharing.ignore_secrets(self.draft, self.admin)
+        sharing.configure_git(self.draft, self.admin)
         self.settings = MemberSettings(self.draft, path, adopts_edits=adopts_edits)
         self.credentials = Credentials(self.draft, self.admin)
         self.client_list = ClientList(self.draft, self.admin)
@@ -81,8 +81,11 @@ class ClusterFolder:
         adoption.record_files(self.draft, self.admin, members, self.clients())
         users = {folder: self.client_list.users[folder.name] for folder in self.clients()}
         adoption.record_certificates(self.draft, self.admin, members, users)
+        self.credentials.reconcile(self.holders())
         if not self.state.certificates:
             self.credentials.record_gap()
+        if git.is_in_git(self.admin):
+            self._drop_revoked_clients()
         self.credentials.record_issued(self.holders())
 
     @classmethod
@@ -148,7 +151,11 @@ class ClusterFolder:
 
     def save(self, outputs: Outputs | None = None) -> None:
         """Write all changes, and let pyetcdctl use the client folders."""
+        self.credentials.ledger.write()
         self.draft.save(outputs)
+        self._trust_folders()
+
+    def _trust_folders(self) -> None:
         try:
             for folder in self.folders():
                 if (folder / client_folder.KEY).exists():
@@ -207,7 +214,9 @@ class ClusterFolder:
                 f"{folder} already exists; choose another name, or to replace its certificate,"
                 f" first run pyetcd init revoke {name}"
             )
-        _require_unused(folder)
+        # After another copy's revocation, this one still has the client's folder.
+        if not self.credentials.is_revoked(folder):
+            _require_unused(folder)
         self.client_list.add(name, is_proxy=is_proxy)
         self.generate([folder])
         return folder
@@ -253,7 +262,9 @@ class ClusterFolder:
         """
         credentials, is_client = self.credentials, folder.parent == self.path / CLIENTS
         credentials.discard(folder, self._holder_of(folder))
-        records = credentials.ledger.revoke(lambda holder: self._folder_of(holder) == folder)
+        records = credentials.ledger.revoke(
+            lambda holder: self._folder_of(holder) == folder, again=True
+        )
         if not records:
             raise InitError(
                 f"no certificate of {folder.name} is recorded, because an earlier release has"
@@ -307,6 +318,17 @@ class ClusterFolder:
         """Record machines that may have the service, so that it is uninstalled when they leave."""
         self.state.machines = sorted({*self.state.machines, *map(str, machines)})
 
+    def _drop_revoked_clients(self) -> None:
+        """Keep a merge of the lists from readmitting a client."""
+        locked_out, holders = self.credentials.ledger.locked_out(), self.holders()
+        for folder in self.clients():
+            if holders[folder] in locked_out:
+                self.client_list.remove(folder.name)
+                self.draft.note(
+                    f"{folder.name} has been revoked, so it is taken off the list. To give it a new"
+                    " certificate, use pyetcd init client or proxy."
+                )
+
     def _folder_of(self, holder: str) -> Path:
         return path_in(self.path, holder.partition("=")[0])
 
@@ -341,8 +363,10 @@ class ClusterFolder:
         self.credentials.review([*map(self.settings.variables, self.machines)])
         folders = {*self.folders(), *required}
         self._update_revocations()
-        for folder in (*self._member_folders(), *self.clients()):
-            if not self.draft.was_generated(folder / client_folder.ENDPOINTS):
+        ledger = self.credentials.ledger
+        for folder, holder in self.holders().items():
+            was_generated = self.draft.was_generated(folder / client_folder.ENDPOINTS)
+            if not was_generated and not ledger.current(holder, client_folder.CERTIFICATE):
                 folders.add(folder)
         self._generate_client(self.admin, "root")
         for folder in self.clients():
@@ -354,8 +378,11 @@ class ClusterFolder:
         for parent, listing in ((self.path, SHARED_SETTINGS), (self.path / CLIENTS, CLIENT_LIST)):
             for key in sorted(parent.glob(f"*/{client_folder.KEY}")):
                 if key.parent not in folders and self.draft.read(key):
+                    is_revoked = listing == CLIENT_LIST and self.credentials.is_revoked(key.parent)
                     self.draft.note(
-                        f"{key.parent} is not updated, because {listing} does not list it. Its"
+                        f"{key.parent} has been revoked, so you can delete that folder."
+                        if is_revoked
+                        else f"{key.parent} is not updated, because {listing} does not list it. Its"
                         " certificate works until it expires or is revoked."
                     )
 

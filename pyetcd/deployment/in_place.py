@@ -8,7 +8,9 @@ from typing import Final
 from pyetcd.base.parsers.urls import address, parse_url_list
 from pyetcd.config import IN_MEMORY, Config, ConfigError, ShowAndExit, parse
 from pyetcd.deployment import InitError, settings
-from pyetcd.deployment.layout import HOME, SETTINGS
+from pyetcd.deployment.draft import Draft
+from pyetcd.deployment.layout import HOME, IDENTITY, SETTINGS, is_cluster
+from pyetcd.deployment.overrides import MemberSettings
 from pyetcd.deployment.settings import BACKUP_DIR, DEFAULT_BACKUP_DIR
 from pyetcd.http import ListenError, bind
 from raft import DirectoryInUse, StorageConfig, lock_storage
@@ -18,7 +20,8 @@ usage: pyetcd start FOLDER [flags]
        run a member that pyetcd init has prepared, without installing it
 
 The member uses the settings and certificates in its folder, and keeps its data
-and backups there too. Flags take precedence over those settings.
+and backups there too. If the administrator's folder is beside it, changes to
+the settings there apply at each start. Flags take precedence over all settings.
 
 Example: pyetcd start cluster/node1"""
 
@@ -42,7 +45,7 @@ def prepare(word: str, flags: list[str], environ: MutableMapping[str, str]) -> C
                 f"there is no {path}; specify a member's folder from pyetcd init before any flags,"
                 " as in pyetcd start cluster/node1"
             )
-        installed = settings.values(settings.parse(path.read_bytes(), path))
+        installed = settings.values(_read_settings(folder))
         _check_machine(installed.get("ETCD_INITIAL_ADVERTISE_PEER_URLS", ""), path)
         environ.update({name: _relocate(name, text, folder) for name, text in installed.items()})
         config = parse(flags, environ)
@@ -67,6 +70,19 @@ def is_running(folder: Path) -> bool:
         except OSError:
             pass  # For example, its log is elsewhere. The data directory is locked first.
     return False
+
+
+def _read_settings(folder: Path) -> settings.Variables:
+    """Return a member's settings, as of now if its administrator's folder is beside it."""
+    resolved = folder.resolve()
+    if is_cluster(resolved.parent):
+        draft = Draft(resolved.parent)
+        if draft.state.identity in draft.text(folder / IDENTITY):
+            members = MemberSettings(draft, resolved.parent, adopts_edits=False)
+            for machine in members.machines:
+                if machine.name == resolved.name:
+                    return members.current(machine)
+    return settings.parse((folder / SETTINGS).read_bytes(), folder / SETTINGS)
 
 
 def _check_machine(peer_urls: str, source: Path) -> None:

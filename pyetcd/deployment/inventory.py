@@ -4,6 +4,8 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
+from pyetcd.client.client_folder import CERTIFICATE
+from pyetcd.deployment.authority import parse_certificates, serial_of
 from pyetcd.deployment.folders import ClusterFolder
 
 
@@ -33,7 +35,8 @@ def describe_predecessors(cluster: ClusterFolder, folder: Path) -> Iterator[str]
     """Yield a warning if a client that has just got a certificate has other valid ones."""
     holder, revoked = cluster.holders()[folder], cluster.credentials.revoked()
     records, today = cluster.state.certificates, f"{datetime.now(UTC):%Y-%m-%d}"
-    earlier = [record for record in records if record.holder == holder][:-1]
+    new = serial_of(parse_certificates(cluster.draft.require(folder / CERTIFICATE))[0])
+    earlier = [record for record in records if record.holder == holder and record.number != new]
     if valid := [old.serial for old in earlier if old.expiry >= today and old not in revoked]:
         yield f"\nWarning: these earlier certificates are still valid: {', '.join(valid)}"
         yield f"If one is lost, run `pyetcd init revoke {folder.name}`, and repeat this command."

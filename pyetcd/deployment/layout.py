@@ -16,6 +16,11 @@ _SEARCHED: Final = (*ENCLOSING, Path(DEFAULT_DIR))
 
 # Files in the administrator's folder
 SHARED_SETTINGS: Final = "shared.env"
+# What the commands remember between runs; see draft.py and history.py
+STATE: Final = "state.json"
+LEDGER: Final = "ledger.jsonl"
+# Git ignores this copy, so it survives if a reset or a rebase discards a commit.
+LOCAL_LEDGER: Final = ".local-ledger.jsonl"
 # Shared settings that git ignores
 SECRET_SETTINGS: Final = "secrets.env"
 ROOT_PASSWORD: Final = "root-password"

@@ -10,6 +10,7 @@ from typing import Final
 
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.draft import Draft, digest
+from pyetcd.deployment.git import is_in_git
 from pyetcd.deployment.layout import (
     GENERATED_SETTINGS,
     GITIGNORE,
@@ -21,7 +22,6 @@ from pyetcd.deployment.layout import (
 )
 from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.settings import ADDRESS_MATCH, MEMBER_LIST, Variables
-from pyetcd.deployment.sharing import is_in_git
 from pyetcd.deployment.validation import validate
 
 # The endings of the copies that editors leave beside a file
@@ -73,6 +73,18 @@ class MemberSettings:
         merged = settings.own_variables(machine) | shared | overrides
         return {name: text for name, text in merged.items() if text}
 
+    def current(self, machine: Machine) -> Variables:
+        """Like `variables`, but with the edits in the member's folder. This changes no file."""
+        if self._draft.state.has_secret_settings:
+            self._draft.require(self._secrets_file)
+        path, copy = self._generated_files(machine)
+        found, wanted = self._read(path), self.variables(machine)
+        merged = wanted | settings.edits(found, self._read(copy) or None, wanted, path)
+        # A script may have edited the list here, as `pyetcdctl member add` suggests.
+        if MEMBER_LIST in settings.differences(self._read(copy), found):
+            merged[MEMBER_LIST] = found.get(MEMBER_LIST, "")
+        return {name: text for name, text in merged.items() if text}
+
     def in_use(self) -> set[str]:
         """Return the fingerprints of the settings that an earlier command has accepted.
 
@@ -101,12 +113,16 @@ class MemberSettings:
             values, fingerprints = settings.values(variables), self._fingerprints(variables)
             in_use = {pair for pair in values.items() if fingerprints[pair[0]] in self.in_use()}
             accepted.update(fingerprints.values())
+            # Such members can run, but `pyetcd apply` cannot tell them apart.
+            warnings = []
+            if (name := settings.value(variables, "ETCD_NAME")) != machine.name:
+                warnings.append(f"ETCD_NAME is {name!r}, but must be the name in {MEMBER_LIST}")
+            if urls[url := settings.client_url(variables)] > 1:
+                warnings.append(f"ETCD_ADVERTISE_CLIENT_URLS is {url!r} for another member too")
             try:
-                if (name := settings.value(variables, "ETCD_NAME")) != machine.name:
-                    raise InitError(f"ETCD_NAME is {name!r}, but must be the name in {MEMBER_LIST}")
-                if urls[url := settings.client_url(variables)] > 1:
-                    raise InitError(f"ETCD_ADVERTISE_CLIENT_URLS is {url!r} for another member too")
-                warnings = validate(values, in_use, is_lenient)
+                if warnings and not is_lenient:
+                    raise InitError(warnings[0])
+                warnings += validate(values, in_use, is_lenient)
             except InitError as error:
                 others = "".join(f"{source}, " for source in self._edited[machine.name])
                 raise InitError(

@@ -8,7 +8,15 @@ from typing import Final
 from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
 from pyetcd.deployment.draft import Draft
-from pyetcd.deployment.layout import GENERATED, GITIGNORE, RECORD, ROOT_PASSWORD, SECRET_SETTINGS
+from pyetcd.deployment.layout import (
+    GENERATED,
+    GITIGNORE,
+    LEDGER,
+    LOCAL_LEDGER,
+    RECORD,
+    ROOT_PASSWORD,
+    SECRET_SETTINGS,
+)
 
 _SECRETS: Final = ("*-key.pem", ROOT_PASSWORD, SECRET_SETTINGS)
 _IGNORED: Final = (
@@ -20,23 +28,18 @@ _IGNORED: Final = (
     # What belongs to only one copy of the folder
     client_folder.CERTIFICATE,
     RECORD,
+    LOCAL_LEDGER,
     GENERATED,
 )
 
 
-def is_in_git(path: Path) -> bool:
-    """Return whether a folder is in the working tree of a repository."""
-    resolved = path.resolve()
-    return any((folder / ".git").exists() for folder in (resolved, *resolved.parents))
-
-
-def ignore_secrets(draft: Draft, admin: Path) -> None:
-    """Make git ignore each secret, unless the user has negated its pattern."""
-    path = admin / GITIGNORE
-    text = draft.text(path)
-    known = [line.removeprefix("!") for line in text.splitlines()]
-    if missing := "".join(f"{pattern}\n" for pattern in _IGNORED if pattern not in known):
-        draft.write(path, (text + missing).encode())
+def configure_git(draft: Draft, admin: Path) -> None:
+    """Make git merge the ledger, and ignore each secret unless the user has negated its pattern."""
+    for name, lines in ((GITIGNORE, _IGNORED), (".gitattributes", [f"{LEDGER} merge=union"])):
+        text = draft.text(admin / name)
+        known = [line.removeprefix("!") for line in text.splitlines()]
+        if missing := "".join(f"{line}\n" for line in lines if line not in known):
+            draft.write(admin / name, (text + missing).encode())
 
 
 def protect_secrets(draft: Draft, admin: Path) -> None:

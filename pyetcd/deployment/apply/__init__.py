@@ -11,6 +11,7 @@ desired.py          what the folder wants on each machine, including the program
 remote.py           runs the steps on a machine, and parses its status
 steps.sh            those steps
 check_settings.py   asks the new program on each machine whether it accepts the settings
+check_backups.py    tries a changed backup location from each machine
 cluster.py          asks the members about the cluster, and sends them requests
 tunnel.py           carries those requests through SSH
 relay.py            the other end of that tunnel

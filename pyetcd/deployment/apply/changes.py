@@ -1,10 +1,11 @@
 """Compares what the folder wants on a machine with what the machine has. Does no I/O."""
 
+import re
 from collections.abc import Container, Iterable, Iterator
 from typing import Final
 
 from pyetcd.deployment import InitError, settings
-from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired
+from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired, is_s3
 from pyetcd.deployment.apply.remote import Installed
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.layout import (
@@ -18,6 +19,8 @@ from pyetcd.deployment.layout import (
 from pyetcd.deployment.settings import MEMBER_LIST, Variables
 
 SETTINGS_PATH: Final = "/etc/pyetcd.env"
+# The variables that decide whether a member can use its bucket
+_S3_ACCESS: Final = re.compile(r"(?i)AWS_.*|ETCD_BACKUP_S3_.*|.*_PROXY|.*_CA_BUNDLE|SSL_CERT_.*")
 
 
 def describe(desired: Desired, installed: Installed) -> tuple[str, ...]:
@@ -63,9 +66,22 @@ def needs_restart(desired: Desired, installed: Installed) -> bool:
     )
 
 
+def installed_variables(installed: Installed) -> Variables:
+    return settings.parse(installed.files.get(SETTINGS, b""), SETTINGS_PATH)
+
+
 def changed_variables(desired: Desired, installed: Installed) -> list[str]:
-    found = settings.parse(installed.files.get(SETTINGS, b""), SETTINGS_PATH)
-    return settings.differences(found, desired.variables)
+    return settings.differences(installed_variables(installed), desired.variables)
+
+
+def affects_backups(desired: Desired, installed: Installed) -> bool:
+    """Return whether an installed member gets another backup location, or other access to it."""
+    location, names = desired.backup_location, changed_variables(desired, installed)
+    if not location or SETTINGS not in installed.files:
+        return False
+    return settings.BACKUP_DIR in names or (
+        is_s3(location) and any(map(_S3_ACCESS.fullmatch, names))
+    )
 
 
 def describe_values(
@@ -75,7 +91,7 @@ def describe_values(
     names: dict[str, list[str]] = {}
     for desired, installed in members:
         if SETTINGS in installed.files:
-            found = settings.parse(installed.files[SETTINGS], SETTINGS_PATH)
+            found = installed_variables(installed)
             for name in changed_variables(desired, installed):
                 change = settings.describe_change(name, found, desired.variables, secrets)
                 names.setdefault(change, []).append(desired.machine.name)

@@ -15,6 +15,7 @@ from pyetcd.deployment.apply.remote import Installed, Remote, StepFailed
 from pyetcd.deployment.apply.revocation import find_newer_lists
 from pyetcd.deployment.apply.tunnel import Routes
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.git import is_in_git
 from pyetcd.deployment.layout import IDENTITY, SETTINGS
 from pyetcd.deployment.machines import CLIENT_PORT, PEER_PORT, Machine, parse_machines
 
@@ -237,10 +238,13 @@ class Connections:
         last_run = installed.text("last-run")
         if last_run and last_run not in self._folder.state.runs:
             if not self.takes_over:
+                admin = self._folder.admin.resolve()
+                pull = "once that copy has been pushed, run git pull and try again"
+                advice = pull if is_in_git(admin) else "use that copy"
                 raise InitError(
-                    f"{self._folder.path} is outdated, because another copy of it has changed"
-                    f" {machine.name} since; use that copy. If it is lost, check this one with"
-                    " --take-over --dry-run, and then pass --take-over."
+                    f"{admin} is outdated, because another copy of it has changed {machine.name}"
+                    f" since; {advice}. If that copy is lost, check this one with --take-over"
+                    " --dry-run, and then pass --take-over."
                 )
             self._folder.state.runs.append(last_run)
             self._folder.credentials.record_gap()

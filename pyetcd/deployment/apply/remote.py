@@ -29,7 +29,11 @@ _START: Final = (
     """sh -c '[ "$(id -u)" = 0 ] || set -- sudo -n; exec "$@" sh -c "$0"'"""
     """ 'read -r script && eval "$(echo "$script" | base64 -d)"'"""
 )
-_SSH: Final = ("ssh", "-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=20")
+_SSH: Final = (
+    *("ssh", "-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=20"),
+    # ssh refuses to run a command if the user's configuration has one too.
+    *("-o", "RemoteCommand=none"),
+)
 _HEARTBEAT_SECONDS: Final = 20
 _REPORT: Final = re.compile(rb"pyetcd-report (\S+) (\S*)")
 # A machine's output must not control the administrator's terminal.
@@ -42,6 +46,7 @@ _STEPS: Final = {
     "claim": ("recording this run", 1),
     "revoke": ("installing the revocation lists", 1),
     "prepare": ("preparing the program and the settings", 60),
+    "try_backups": ("testing the backup location", 2),
     "activate": ("installing the changes", 5),
     "start": ("starting the member", 1),
     "stop": ("stopping the member", 5),

@@ -91,7 +91,7 @@ def _recover_pairs(folder: ClusterFolder, survey: Survey) -> bool:
         for name in CERTIFICATES:
             path = folder.path / desired.machine.name / name
             pair = [installed.files.get(file.name, b"") for file in (path, key_file(path))]
-            has_pairs |= folder.credentials.recover_pair(path, *pair)
+            has_pairs |= folder.credentials.recover_pair(path, str(desired.machine), *pair)
     return has_pairs
 
 

@@ -9,7 +9,7 @@ from textwrap import wrap
 from typing import Final, NamedTuple
 
 from pyetcd.deployment import InitError
-from pyetcd.deployment.apply import membership
+from pyetcd.deployment.apply import changes, membership
 from pyetcd.deployment.apply.cluster import Cluster, Probe, View
 from pyetcd.deployment.apply.desired import script_for
 from pyetcd.deployment.apply.health import Health, Issue, find_regressions
@@ -73,6 +73,8 @@ class Rollout:
         if not self.survey.view.is_serving:
             self._start_cluster(steps)
             return
+        if not self._ignore_health:
+            self._try_backups([step.machine for step in steps if step.installs])
         remaining = list(steps)
         while remaining:
             step = self._choose(remaining)
@@ -133,6 +135,26 @@ class Rollout:
         """Wait for members that come up together, and accept their changes."""
         if failure := self._try_cluster(machines, started):
             raise InitError(self._report(failure) + _ADVICE)
+
+    def _try_backups(self, machines: list[Machine]) -> None:
+        """Test changed backup settings, since a member may not report a failure for a long time."""
+        script = (files(__package__) / "check_backups.py").read_bytes()
+        for machine in machines:
+            desired, installed = self._desired[machine], self.survey.installed[machine]
+            if not changes.affects_backups(desired, installed):
+                continue
+            self.say(f"Testing {desired.backup_location} from {machine.name}")
+            both = {"old": [*changes.installed_variables(installed)], "new": desired.environment}
+            upload = {"check_backups.py": script, "settings.json": json.dumps(both).encode()}
+            try:
+                self.remotes[machine].run("try_backups", upload=upload)
+            except StepFailed as error:
+                if error.machine:
+                    raise
+                raise InitError(
+                    f"{error}, before any member was changed. Correct the location, its permissions"
+                    " or the firewall, and run this again. To skip this test, pass --ignore-health."
+                ) from None
 
     def _choose(self, remaining: list[Step]) -> Step:
         """Return the next step. The leader is restarted last, even if it has changed meanwhile."""

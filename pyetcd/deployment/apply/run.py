@@ -163,6 +163,8 @@ class Run:
     def conclude(self, *, has_failed: bool) -> None:
         """Say how the run leaves the cluster, if it has got far enough to tell."""
         connections = self._connections
+        # A run that fails before its plan has not shown these yet.
+        self._show_once(note for note in self._folder.notes if note.startswith("Warning:"))
         if not self._has_surveyed:
             return
         if has_failed:

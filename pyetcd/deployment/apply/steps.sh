@@ -144,6 +144,18 @@ prepare() {
         { [ $? != 65 ] || echo | report rejected; exit 1; }
 }
 
+# Lets the prepared program try the backup location in the new settings.
+try_backups() {
+    unpack
+    [ ! -d /var/lib/pyetcd ] || cd /var/lib/pyetcd
+    timeout -k 5 60 $releases/prepared/bin/python -P $work/check_backups.py \
+        pyetcd "$(property MainPID)" < $work/settings.json || {
+        [ $? -lt 124 ] || echo "the backup location has not responded within a minute"
+        echo | report rejected
+        exit 1
+    }
+}
+
 # activate ACTION: installs the prepared program and the folder. ACTION is restart, stop or none.
 activate() {
     unpack
@@ -200,7 +212,8 @@ confirm() {
 revert() {
     [ -e $previous ] || return 0
     trap '' HUP PIPE
-    if ! tar -t -f $previous | grep -qx "${settings#/}"; then
+    # With -q, grep would exit while tar is still writing.
+    if ! tar -t -f $previous | grep -x "${settings#/}" >/dev/null; then
         stop # This machine had no member.
         return
     fi

@@ -28,35 +28,40 @@ def validate(
 ) -> list[str]:
     """Return the warnings about a member's settings. Raises InitError if one is invalid.
 
-    A few values, such as a tiny quota, are almost always mistakes, but do work. They cause only a
-    warning if `in_use` has the name with that value, so that existing clusters keep working. With
-    `is_lenient`, so does every value in use with which a member can start.
+    A value with which a member works causes at most a warning, unless it is a malformed location
+    or a tiny size without a unit. Even those can stay if `in_use` has the name with that value.
+    `is_lenient` is for the commands that change no machine, and so need not protect the members.
     """
     warnings = []
 
-    def report(name: str, problem: str, *, may_warn: bool = is_lenient) -> None:
-        if not may_warn or (name, variables[name]) not in in_use:
+    def report(problem: str, *, may_warn: bool) -> None:
+        if not may_warn:
             raise InitError(problem)
         warnings.append(problem)
 
     def describe(name: str, reason: str) -> str:
         return one_line(f"{name}={redacted_value(name, variables[name])}: {reason}")
 
+    used = {name for name, text in variables.items() if (name, text) in in_use}
     for name, text in variables.items():
         if problem := names.find_mistake(name):
-            report(name, problem)
+            report(problem, may_warn=is_lenient)
+        if reason := values.find_danger(name, text):
+            report(describe(name, reason), may_warn=is_lenient)
         if reason := text and (paths.find_mistake(name, text) or values.find_mistake(name, text)):
-            report(name, describe(name, reason))
+            report(describe(name, reason), may_warn=is_lenient and name in used)
     try:
         settings = read([], _with_absolute_paths(variables))
         config = config_from(settings, variables)
     except ConfigError as error:
         raise InitError(str(error)) from None
     for name, reason in values.find_port_conflicts(settings):
-        report(name, describe(name, reason))
+        report(describe(name, reason), may_warn=is_lenient and name in used)
+    for name, reason in paths.find_bare_bucket(variables):
+        report(describe(name, reason), may_warn=name in used)
+    unitless = values.find_missing_units(variables, settings) - used
     for name, reason in (*paths.find_doubts(variables), *values.find_doubts(variables, settings)):
-        report(name, describe(name, reason), may_warn=True)
-    warnings += [describe(name, reason) for name, reason in paths.find_temporary(variables)]
+        report(describe(name, reason), may_warn=name not in unitless)
     return warnings + [note.text for note in config.notes if note.level >= logging.WARNING]
 
 

@@ -67,16 +67,12 @@ def find_mistake(name: str, text: str) -> str:
             return _file_mistake(text) if name in _FILES else ""
 
 
-def find_temporary(variables: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield the name of each path that suits only a trial, and the reason."""
+def find_doubts(variables: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield the name of each path that works but is probably a mistake, and the reason."""
     for name in (*_STORES, *_LOGS):
         for path in map(_absolute, variables.get(name, "").split(",")):
             if _PRIVATE.match(path) or (name in _STORES and _IN_RAM.match(path)):
                 yield name, "a restart deletes this directory; use a path on a permanent disk"
-
-
-def find_doubts(variables: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield the name of each path that works but is probably a mistake, and the reason."""
     if variables.get("ETCD_DATA_DIR") == IN_MEMORY:
         yield "ETCD_DATA_DIR", f"every restart would delete the member's data; {_ABSOLUTE}"
     stores = {name: _absolute(variables[name]) for name in _STORES if variables.get(name)}
@@ -84,8 +80,11 @@ def find_doubts(variables: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     if len(same) > 1:
         for name in same:
             yield name, f"{' and '.join(same)} are the same directory; give each its own"
+
+
+def find_bare_bucket(variables: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Like `find_doubts`, for a backup location that looks like a bucket without its scheme."""
     text = variables.get(BACKUP_DIR, "")
-    # This is what a bucket without its scheme looks like.
     if text and not text.startswith(("/", "./", "../")) and "://" not in text:
         yield (
             BACKUP_DIR,

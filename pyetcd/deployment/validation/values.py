@@ -45,6 +45,12 @@ _NEVER_ZERO: Final = (
     "audit-log-max-bytes",
     "backup-interval",
 )
+# Below these sizes, a bare number was meant to have a unit.
+_TINY_BYTES: Final = {
+    "quota-backend-bytes": 64 << 10,
+    "quota-connection-bytes": 64 << 10,
+    "max-request-bytes": 1 << 10,
+}
 _HOST: Final = r"[\w.*-]+|\[?[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:.]*\]?"
 _HOSTS: Final = _HOST, "host names or IP addresses, without a scheme or a port"
 _URL: Final = rf"(?i:https?)://({_HOST})(:\d+)?(/\S*)?"
@@ -59,8 +65,6 @@ _FORMS: Final = {
     "ETCD_PEER_CERT_ALLOWED_HOSTNAME": _HOSTS,
     "ETCD_PROXY": ("(?i)off", "off, because the folder describes members"),
     "ETCD_BACKUP_S3_KMS_KEY": (r"[\w:/.-]+", "the ID, alias or ARN of a key"),
-    "AWS_ENDPOINT_URL": (_URL, "a URL such as https://s3.example.com"),
-    "AWS_ENDPOINT_URL_S3": (_URL, "a URL such as https://s3.example.com"),
     "AWS_DEFAULT_REGION": (r"[\w-]+", "a region such as us-east-1"),
     "AWS_MAX_ATTEMPTS": (r"0*[1-9]\d*", "a positive number"),
 }
@@ -70,38 +74,42 @@ _SHELL_EXPANSION: Final = re.compile(r"\$\{\w+\}|\$\(.+\)|\$[A-Z]+_[A-Z_]+")
 
 
 def find_mistake(name: str, text: str) -> str:
-    """Return why a variable's value is a mistake, or "". The parser finds invalid syntax."""
+    """Return why a variable's value cannot work, or "". The parser finds invalid syntax."""
     if name == "ETCD_CONFIG_FILE":
         return "that file would replace all settings of the folder; set its values as variables"
+    if name in ("AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3") and not re.fullmatch(_URL, text.strip()):
+        return "expected a URL such as https://s3.example.com"
+    for host, _ in _addresses(name, text):
+        if re.fullmatch(r"[\d.]+", host):
+            try:
+                IPv4Address(host)
+            except ValueError:
+                return f"{host} is not a valid IP address"
+    return ""
+
+
+def find_danger(name: str, text: str) -> str:
+    """Return why a rollout of a valid value would destroy the cluster, or ""."""
     if name == "ETCD_FORCE_NEW_CLUSTER" and BOOLEANS.get(text.strip().lower()):
         return "a restart would remove the other members; delete this line"
-    # A secret may contain anything, so only a whole value counts.
-    if name.startswith(("ETCD_", "AWS_")) and _SHELL_EXPANSION.fullmatch(text):
-        return "no shell expands this; use the value itself"
-    if name in _FORMS:
-        pattern, expected = _FORMS[name]
-        items = filter(None, map(str.strip, text.split(",")))
-        if not all(re.fullmatch(pattern, item) for item in items):
-            return f"expected {expected}"
-    if name == "ETCD_LOG_PACKAGE_LEVELS":
-        try:
-            parse_package_levels(text)
-        except LevelsError:
-            return "expected levels such as raft=WARNING,etcdserver=DEBUG"
-    if name == "ETCD_LOG_ROTATION_CONFIG_JSON":
-        try:
-            if any(limit < 0 for limit in json.loads(text).values()):
-                return "expected limits that are not negative"
-        except (ValueError, TypeError, AttributeError):
-            return """expected JSON in single quotes, such as '{"maxsize":100}'"""
-    if name in _URL_LISTS:
-        with suppress(UrlError):
-            return max(_url_mistake(url, "ADVERTISE" in name) for url in parse_url_list(text))
     return ""
+
+
+def find_missing_units(variables: Mapping[str, str], settings: Settings) -> set[str]:
+    """Return the variables that have a tiny size without a unit."""
+    return {
+        FLAGS[name].environment
+        for name, limit in _TINY_BYTES.items()
+        if variables.get(FLAGS[name].environment, "").strip().isdecimal()
+        and 0 < settings.number(name) < limit
+    }
 
 
 def find_doubts(variables: Mapping[str, str], settings: Settings) -> Iterator[tuple[str, str]]:
     """Yield the name of each value that works but is probably a mistake, and the reason."""
+    for name, text in variables.items():
+        if reason := text and _form_doubt(name, text):
+            yield name, reason
     for name in sorted(settings.explicit):
         if reason := _range_doubt(settings, name):
             yield FLAGS[name].environment, reason
@@ -138,20 +146,40 @@ def find_port_conflicts(settings: Settings) -> Iterator[tuple[str, str]]:
             yield name, f"{other_name} also uses port {port}, on {other_host}; choose another port"
 
 
-def _url_mistake(url: str, is_advertised: bool) -> str:
-    if is_unix(url):
-        return ""
-    host, port = address(url)
-    if port == 0:
-        return "port 0 would change at every start; choose a port"
-    if is_advertised and host in _WILDCARDS:
-        return "others cannot connect to a wildcard address; use an address of the member's machine"
-    if re.fullmatch(r"[\d.]+", host):
+def _form_doubt(name: str, text: str) -> str:
+    # A secret may contain anything, so only a whole value counts.
+    if name.startswith(("ETCD_", "AWS_")) and _SHELL_EXPANSION.fullmatch(text):
+        return "no shell expands this; use the value itself"
+    if name in _FORMS:
+        pattern, expected = _FORMS[name]
+        items = filter(None, map(str.strip, text.split(",")))
+        if not all(re.fullmatch(pattern, item) for item in items):
+            return f"expected {expected}"
+    if name == "ETCD_LOG_PACKAGE_LEVELS":
         try:
-            IPv4Address(host)
-        except ValueError:
-            return f"{host} is not a valid IP address"
+            parse_package_levels(text)
+        except LevelsError:
+            return "expected levels such as raft=WARNING,etcdserver=DEBUG"
+    if name == "ETCD_LOG_ROTATION_CONFIG_JSON":
+        try:
+            if any(limit < 0 for limit in json.loads(text).values()):
+                return "expected limits that are not negative"
+        except (ValueError, TypeError, AttributeError):
+            return """expected JSON in single quotes, such as '{"maxsize":100}'"""
+    for host, port in _addresses(name, text):
+        if port == 0:
+            return "port 0 would change at every start; choose a port"
+        if "ADVERTISE" in name and host in _WILDCARDS:
+            return "others cannot connect to a wildcard address; use the machine's own address"
     return ""
+
+
+def _addresses(name: str, text: str) -> list[tuple[str, int]]:
+    """Return the hosts and ports in a variable, if it is a valid list of URLs."""
+    if name in _URL_LISTS:
+        with suppress(UrlError):
+            return [address(url) for url in parse_url_list(text) if not is_unix(url)]
+    return []
 
 
 def _range_doubt(settings: Settings, name: str) -> str:

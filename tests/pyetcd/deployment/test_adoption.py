@@ -72,6 +72,7 @@ def test_unedited_folders_get_only_the_new_script_unit_and_lists() -> None:
     changed = {path.name for path, text in contents().items() if before.get(path) != text}
     lists = {"crl.pem", "peer-crl.pem"}
     records = {"state.json", "generated.env", ".generated.json", ".gitignore"}
+    records |= {"ledger.jsonl", ".gitattributes"}
     assert changed == {"install.sh", "pyetcd.service", *lists, *records}
 
 

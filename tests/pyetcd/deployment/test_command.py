@@ -231,7 +231,8 @@ def test_renewal_replaces_exactly_the_issued_certificates_and_keys() -> None:
     init("renew")
     changed = {path for path, content in contents().items() if before[path] != content}
     issued = {path for path in before if path.match("*.pem") and not re.search("ca|crl", path.name)}
-    assert changed == {*issued, ADMIN / "state.json", *CLUSTER.rglob(".generated.json")}
+    records = ADMIN / "state.json", ADMIN / "ledger.jsonl", *CLUSTER.rglob(".generated.json")
+    assert changed == {*issued, *records}
 
 
 def test_renewal_needs_only_the_administrators_folder_and_follows_its_list() -> None:
@@ -416,7 +417,8 @@ def test_removed_member_leaves_all_lists_but_its_edits_stay() -> None:
     assert f"{NODE1 / 'pyetcd.service'} is kept" in init("remove", "node1")
     assert sorted(path.name for path in NODE1.glob("[!.]*")) == ["pyetcd.env", "pyetcd.service"]
     (NODE1 / "pyetcd.env").unlink()
-    assert [path.name for path, text in contents().items() if b"10.0.0.1" in text] == ["state.json"]
+    mentions = {path.name for path, text in contents().items() if b"10.0.0.1" in text}
+    assert mentions == {"state.json", "ledger.jsonl"}
     init("remove", "node2")
     init("add", "node2=10.0.0.2")
 

@@ -130,3 +130,27 @@ def test_revocation_tells_how_it_reaches_members_that_were_installed_by_hand() -
     init("a=127.0.0.1", "--by-hand")
     init("client", "app")
     assert "only once you install their folders" in init("revoke", "app")
+
+
+@pytest.mark.parametrize("file", ["shared.env", "secrets.env", "members/a.env"])
+def test_edit_in_the_administrators_folder_applies_at_the_next_start(file: str) -> None:
+    init("a=127.0.0.1")
+    append(CLUSTER / "admin" / file, "ETCD_UI=off\nETCD_AUDIT_LOG=\nETCD_MAX_WALS=7\n")
+    append(CLUSTER / "a/pyetcd.env", "ETCD_MAX_WALS=8\n")
+    before, variables = contents(), variables_of("cluster/a")
+    assert (variables["ETCD_UI"], variables["ETCD_MAX_WALS"]) == ("off", "8")
+    assert "ETCD_AUDIT_LOG" not in variables
+    assert contents() == before
+    append(CLUSTER / "admin" / file, "nonsense\n")
+    with pytest.raises(ConfigError, match=f"{file}, line"):
+        variables_of("cluster/a")
+
+
+def test_folder_runs_without_its_administrator_and_ignores_another_one() -> None:
+    init("a=127.0.0.1")
+    expected = variables_of("cluster/a")
+    (CLUSTER / "admin").rename("elsewhere")
+    assert variables_of("cluster/a") == expected
+    init("a=127.0.0.2", "--dir", "other")
+    Path("other/admin").rename(CLUSTER / "admin")
+    assert variables_of("cluster/a") == expected

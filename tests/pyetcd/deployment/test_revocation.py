@@ -226,7 +226,9 @@ def test_shared_certificate_is_revoked_once_no_member_needs_it() -> None:
     assert is_revoked(Path("peer.pem"))
 
 
-@pytest.mark.parametrize("lost", ["state.json", "crl.pem", "everything since the backup"])
+@pytest.mark.parametrize(
+    "lost", ["state.json", "ledger.jsonl", "crl.pem", "everything since the backup"]
+)
 def test_revocation_survives_the_loss_of_files(lost: str) -> None:
     create()
     before, backup = copy("before"), contents(ADMIN)
@@ -239,7 +241,7 @@ def test_revocation_survives_the_loss_of_files(lost: str) -> None:
     init("renew")
     change(ClusterFolder.generate)
     assert revoked_in(before) == OF_NODE2
-    assert ("Only a CA rotation" in init("list")) == (lost != "crl.pem")
+    assert ("Only a CA rotation" in init("list")) == lost.startswith("everything")
 
 
 def test_damaged_list_is_reported_until_it_is_deleted() -> None:

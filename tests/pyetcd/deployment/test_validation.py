@@ -2,6 +2,7 @@
 
 import shutil
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -27,17 +28,10 @@ BAD_LOCATIONS = [
 MISTAKES = """\
 ETCD_DATA_DIR=~/data
 ETCD_DATA_DIR=memory
-ETCD_DATA_DIR=memory:
-ETCD_DATA_DIR=/backups/
-ETCD_WAL_DIR=/backups
 ETCD_FORCE_NEW_CLUSTER=True
 ETCD_LISTEN_METRICS_URLS=http://0.0.0.0:2379
 ETCD_LISTEN_METRICS_URLS=http://[::]:2380
 ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379,https://127.0.0.1:2379
-ETCD_LOG_PACKAGE_LEVELS=rafft=DEBUG
-ETCD_SNAPSHOT_COUNT=1
-ETCD_MAX_LEARNERS=0
-ETCD_MAX_DAILY_BACKUPS=604800
 ETCD_DATA_DIR=var/lib/etcd
 ETCD_DATA_DIR=s3://bucket
 ETCD_WAL_DIR=nas:/wal
@@ -52,29 +46,13 @@ ETCD_LOG_OUTPUTS=stdout stderr
 ETCD_LOG_OUTPUTS=/var/log/
 ETCD_AUDIT_LOG_OUTPUT=systemd-journal
 ETCD_AUDIT_LOG_OUTPUT=true
-ETCD_LOG_PACKAGE_LEVELS=debug
-ETCD_LOG_ROTATION_CONFIG_JSON={"maxsize":-1}
 ETCD_QUOTA_BACKEND_BYTES=8
-ETCD_QUOTA_BACKEND_BYTES=2MiB
 ETCD_QUOTA_BACKEND_BYTES=8G
 ETCD_QUOTA_CONNECTION_BYTES=512
 ETCD_MAX_REQUEST_BYTES=10
-ETCD_MAX_REQUEST_BYTES=10GiB
-ETCD_MAX_TXN_OPS=0
 ETCD_MAX_BACKUPS=-1
-ETCD_BCRYPT_COST=100
-ETCD_HEARTBEAT_INTERVAL=1
 ETCD_BACKUP_INTERVAL=60
-ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=10ms
-ETCD_AUTO_COMPACTION_RETENTION=100000
-ETCD_AUTO_COMPACTION_MODE=revision|ETCD_AUTO_COMPACTION_RETENTION=1h
-ETCD_ADVERTISE_CLIENT_URLS=https://0.0.0.0:2379
-ETCD_INITIAL_ADVERTISE_PEER_URLS=https://10.0.0.9:2380
 ETCD_LISTEN_METRICS_URLS=http://10.0.0:2381
-ETCD_LISTEN_METRICS_URLS=http://localhost:0
-ETCD_CORS=app.example.com
-ETCD_HOST_WHITELIST=https://db.example.com
-ETCD_BACKUP_DIR=|ETCD_PROXY=on
 ETCD_BACKUPS_DIR=/mnt
 ECTD_BACKUP_DIR=/mnt
 PYETCD_BACKUP_DIR=/mnt
@@ -83,10 +61,38 @@ ETCD_NOTHING_LIKE_IT=1
 aws_default_region=us-east-1
 AWS_SECRET_KEY=secret
 AWS_ENDPOINT=https://s3.example.com
-AWS_ENDPOINT_URL=s3.example.com:9000
+AWS_ENDPOINT_URL=s3.example.com:9000"""
+UNLIKELY = """\
+ETCD_AUTH_TOKEN_TTL=5
+ETCD_QUOTA_BACKEND_BYTES=1048576
+ETCD_QUOTA_BACKEND_BYTES=8KiB
+ETCD_DATA_DIR=memory:
+ETCD_DATA_DIR=/backups/
+ETCD_WAL_DIR=/backups
+ETCD_LOG_PACKAGE_LEVELS=rafft=DEBUG
+ETCD_SNAPSHOT_COUNT=1
+ETCD_MAX_LEARNERS=0
+ETCD_MAX_DAILY_BACKUPS=604800
+ETCD_LOG_PACKAGE_LEVELS=debug
+ETCD_LOG_ROTATION_CONFIG_JSON={"maxsize":-1}
+ETCD_QUOTA_BACKEND_BYTES=2MiB
+ETCD_MAX_REQUEST_BYTES=10GiB
+ETCD_MAX_TXN_OPS=0
+ETCD_BCRYPT_COST=100
+ETCD_HEARTBEAT_INTERVAL=1
+ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=10ms
+ETCD_AUTO_COMPACTION_RETENTION=100000
+ETCD_AUTO_COMPACTION_MODE=revision|ETCD_AUTO_COMPACTION_RETENTION=1h
+ETCD_ADVERTISE_CLIENT_URLS=https://0.0.0.0:2379
+ETCD_INITIAL_ADVERTISE_PEER_URLS=https://10.0.0.9:2380
+ETCD_LISTEN_METRICS_URLS=http://localhost:0
+ETCD_CORS=app.example.com
+ETCD_HOST_WHITELIST=https://db.example.com
+ETCD_BACKUP_DIR=|ETCD_PROXY=on
 AWS_ACCESS_KEY_ID=key
 AWS_ACCESS_KEY_ID=key|AWS_SECRET_ACCESS_KEY=$AWS_SECRET_ACCESS_KEY"""
 ORDINARY = """\
+ETCD_AUDIT_KEY_PREFIXES="/a/, /b/"|ETCD_AUDIT_WRITE_PREFIXES=*
 ETCD_BACKUP_DIR="/mnt/ann's backups/"
 ETCD_BACKUP_DIR=/var/lib/pyetcd/nas:/exports
 ETCD_BACKUP_DIR=/mnt/données/share$
@@ -128,16 +134,16 @@ def test_invalid_value_is_refused_by_name(lines: str) -> None:
         validate(environment(lines))
 
 
-@pytest.mark.parametrize(
-    "line",
-    [
-        *("ETCD_DATA_DIR=memory:", "ETCD_DATA_DIR=/backups"),
-        "ETCD_LOG_PACKAGE_LEVELS=security=DEBUG",
-    ],
-)
-def test_value_with_which_a_member_already_runs_causes_only_a_warning(line: str) -> None:
-    variables = environment(line)
-    assert validate(variables, variables.items())[0].startswith(line)
+@pytest.mark.parametrize("lines", UNLIKELY.splitlines())
+def test_value_that_a_member_accepts_causes_only_a_warning(lines: str) -> None:
+    assert lines.rpartition("|")[2].partition("=")[0] in "".join(validate(environment(lines)))
+
+
+@pytest.mark.parametrize("name", ["ETCD_AUDIT_KEY_PREFIXES", "ETCD_AUDIT_WRITE_PREFIXES"])
+@pytest.mark.parametrize("text", ['"/a/","/b/"', "'/a/','/b/'", "/a/ /b/", "“/a/”"])
+def test_audit_prefix_with_quotes_or_spaces_causes_a_warning(name: str, text: str) -> None:
+    (warning,) = validate(environment(f"{name}={text}"))
+    assert "separate prefixes with commas" in warning
 
 
 def test_new_listener_cannot_take_the_port_of_a_wildcard_address_in_use() -> None:
@@ -145,12 +151,6 @@ def test_new_listener_cannot_take_the_port_of_a_wildcard_address_in_use() -> Non
     after = before | {"ETCD_LISTEN_METRICS_URLS": "http://localhost:2379"}
     with pytest.raises(InitError, match="also uses port 2379"):
         validate(after, before.items(), is_lenient=True)
-
-
-def test_backups_cannot_move_to_the_data_directory_that_is_in_use() -> None:
-    before = environment("ETCD_DATA_DIR=/data")
-    with pytest.raises(InitError, match="same directory"):
-        validate(before | {"ETCD_BACKUP_DIR": "/data"}, before.items())
 
 
 @pytest.mark.slow
@@ -193,8 +193,10 @@ def test_every_size_and_duration_has_a_plausible_range() -> None:
     for flag in FLAGS.values():
         has_unit = flag.unit or flag.kind is Kind.DURATION
         if has_unit and flag.support is Support.WORKS and not flag.name.startswith("proxy-"):
-            with pytest.raises(InitError):
-                validate(environment(f"{flag.environment}={10**15}{'' if flag.unit else 's'}"))
+            with suppress(InitError):  # The member refuses some of them.
+                assert validate(
+                    environment(f"{flag.environment}={10**15}{'' if flag.unit else 's'}")
+                )
 
 
 def test_s3_needs_no_boto3_on_the_administrators_machine(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -242,7 +244,7 @@ def test_mistake_reaches_no_members_folder_until_it_is_corrected(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_folder_deleted", [False, True])
-@pytest.mark.parametrize("line", ["ETCD_BACKUP_DIR=backups", "ETCD_QUOTA_BACKEND_BYTES=10MB"])
+@pytest.mark.parametrize("line", ["ETCD_BACKUP_DIR=backups", "ETCD_QUOTA_BACKEND_BYTES=1000"])
 def test_unlikely_value_from_an_earlier_release_keeps_working_with_a_warning(
     line: str, is_folder_deleted: bool, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -257,21 +259,36 @@ def test_unlikely_value_from_an_earlier_release_keeps_working_with_a_warning(
     capsys.readouterr()
     assert command.main(["add", "b=db2"]) == 0
     assert f"Warning: {line}: " in capsys.readouterr().out
-    append(SHARED, line.replace("=", "=0."))
+    append(SHARED, f"{line}0")
     assert command.main(["renew"]) == 1
 
 
 @pytest.mark.slow
 def test_mistake_from_an_earlier_release_does_not_prevent_a_renewal(capsys) -> None:
     assert command.main(["a=db"]) == 0
-    append(SHARED, "ETCD_UNSUPPORTED_ARCH=arm64")
+    append(SHARED, "ETCD_BACKUP_DIR=nas:/a")
     with pytest.MonkeyPatch.context() as earlier_release:
         earlier_release.setattr("pyetcd.deployment.overrides.validate", lambda *_: [])
         assert command.main(["renew"]) == 0
     assert command.main(["renew"]) == 0
-    assert "Warning: unrecognized variable ETCD_UNSUPPORTED_ARCH" in capsys.readouterr().out
-    append(SHARED, "ETCD_UNSUPPORTED_OS=plan9")
+    assert "Warning: ETCD_BACKUP_DIR=nas:/a" in capsys.readouterr().out
+    append(SHARED, "ETCD_BACKUP_DIR=nas:/b")
     assert command.main(["renew"]) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("ETCD_ADVERTISE_CLIENT_URLS=https://lb:2379", "ETCD_NAME=b"),
+        *("ETCD_UNSUPPORTED_ARCH=arm64", "ETCD_FORCE_NEW_CLUSTER=true"),
+    ],
+)
+def test_setting_that_only_apply_refuses_does_not_prevent_a_revocation(line: str, capsys) -> None:
+    assert command.main(["a=db", "b=db2"]) == 0
+    append(SHARED, line)
+    assert command.main(["revoke", "admin"]) == 0
+    assert line.partition("=")[0] in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(

@@ -81,7 +81,7 @@ class Lab:
             monkeypatch.setattr(module, "ThreadPoolExecutor", lambda: nullcontext(serial))
         # The rest only saves time.
         monkeypatch.setattr(settings, "parse", lambda *arguments: dict(_parse(*arguments)))
-        monkeypatch.setattr(ClusterFolder, "save", lambda folder, *_: folder.draft.save())
+        monkeypatch.setattr(ClusterFolder, "_trust_folders", lambda _: None)
         monkeypatch.setattr(authority, "parse_certificates", lambda pem: [*_certificates(pem)])
         monkeypatch.setattr(plan, "trusts", model.trusts)
         monkeypatch.setattr(authority, "_is_issued_by", _is_issued_by)
@@ -340,6 +340,9 @@ class _Remote:
                 host.files = host.files | {ETC + name: text.encode() for name, text in lists}
             case "prepare":
                 host.prepare(upload)
+            case "try_backups":
+                if not host.reaches_backups:
+                    raise model.Rejected
             case "activate":
                 host.activate(*arguments, {Path(name).name: upload[name] for name in upload})
                 self._lab.world.delivered |= {

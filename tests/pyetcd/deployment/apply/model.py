@@ -128,6 +128,7 @@ class Host:
     data: dict[str, Data] = field(default_factory=dict)
     set_aside: list[Data] = field(default_factory=list)
     has_backups: bool = False
+    reaches_backups: bool = True
     process: Process | None = None
     starts: int = 0
     is_enabled: bool = False
@@ -198,9 +199,10 @@ class Host:
 
     def prepare(self, upload: Mapping[str, bytes]) -> None:
         program = self.program
+        extra = "-s3" * (b'"s3://' in upload["settings.json"])
         for name, content in upload.items():
             if name.startswith("program/"):
-                program = Program(digest(content)[:12], name.split("-")[1])
+                program = Program(digest(content)[:12] + extra, name.split("-")[1])
         if program.version in ("", "unbuildable"):
             raise StepFailed("preparing the program failed")
         if program.version == "strict":

@@ -164,7 +164,7 @@ def test_bad_input_is_rejected_before_any_machine_is_contacted(lab: Lab) -> None
         ("shared.env", "ETCD_SNAPSHOT_COUNT=many", "invalid settings for node1"),
         ("shared.env", "ETCD_SNAPSHOT_CONT=1", "ETCD_SNAPSHOT_CONT"),
         ("shared.env", "ETCD_BACKUP_DIR=nas:/exports", "would be a local directory"),
-        ("members/node2.env", "ETCD_QUOTA_BACKEND_BYTES=2MiB", "invalid settings for node2"),
+        ("members/node2.env", "ETCD_QUOTA_BACKEND_BYTES=2048", "invalid settings for node2"),
         ("../node1/pyetcd.env", "ETCD_WAL_DIR=~/wal", "Correct cluster/node1/pyetcd.env, "),
         ("shared.env", "MAX_WALS=1", "did you mean ETCD_MAX_WALS?"),
         ("shared.env", "etcd_max_wals=1", "did you mean ETCD_MAX_WALS?"),
@@ -255,3 +255,10 @@ def test_a_clone_is_installed_as_of_its_last_commit(
     assert "install pyetcd-1a2b3c4d.tar.gz; set up the service; start the member" in output
     outputs.clear()
     assert "cannot pack clone (not a clone)" in lab.refuse("--source clone")
+
+
+def test_a_warning_is_shown_once_even_if_the_run_fails_before_its_plan(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.set("ETCD_AUTH_TOKEN_TTL=5")
+    for result in (lab.fail(), lab.apply("--allow-downtime")):
+        assert result.output.count("Warning: ETCD_AUTH_TOKEN_TTL=5") == 1

@@ -192,6 +192,7 @@ def adopt_a_cluster_of_release_1_4(lab: Lab) -> Task:
     for path in (ADMIN / "program", *ADMIN.parent.glob("node*")):
         shutil.rmtree(path)
     (ADMIN / "state.json").unlink()
+    (ADMIN / "ledger.jsonl").unlink()
     lab.edit(2, SETTING)
     lab.edit(3, "ETCD_DATA_DIR=/data")
     for host in map(lab.world.host, (1, 2, 3)):

@@ -89,7 +89,7 @@ def test_all_steps_share_the_login_of_the_lock(connect: Connect) -> None:
         remote.run("start")
         first, second = (line.split() for line in Path("arguments").read_text().splitlines())
     [option] = {word for word in (*first, *second) if word.startswith("ControlPath=")}
-    assert {option, "ControlMaster=yes"} <= {*first}
+    assert {option, "ControlMaster=yes", "RemoteCommand=none"} <= {*first}
     assert {option, "ControlMaster=no"} <= {*second}
     assert not Path(option.partition("=")[2]).parent.exists()
 

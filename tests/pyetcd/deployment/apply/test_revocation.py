@@ -124,6 +124,7 @@ def test_certificates_that_only_a_machine_has_are_revoked_when_it_leaves(lab: La
     lab.deploy()
     shutil.rmtree(ADMIN.parent / "node3")
     (ADMIN / "state.json").unlink()
+    (ADMIN / "ledger.jsonl").unlink()
     lab.init("remove node3")
     lab.apply("--take-over")
     lab.check_converged()
@@ -132,6 +133,7 @@ def test_certificates_that_only_a_machine_has_are_revoked_when_it_leaves(lab: La
 def test_the_keys_of_an_erased_machine_are_revoked_even_if_the_state_is_lost(lab: Lab) -> None:
     lab.deploy()
     (ADMIN / "state.json").unlink()
+    (ADMIN / "ledger.jsonl").unlink()
     lab.erase(2)
     assert "10.0.0.2 does not have the keys of node2" in lab.apply("--take-over").output
     lab.check_converged()

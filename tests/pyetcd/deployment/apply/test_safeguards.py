@@ -567,7 +567,7 @@ def test_a_restore_makes_other_copies_of_the_folder_outdated(lab: Lab) -> None:
     outdated = lab.state()
     assert "All machines match the folder" in lab.apply("--restore").output
     lab.load_folder(outdated)
-    assert "cluster is outdated" in lab.refuse()
+    assert "cluster/admin is outdated" in lab.refuse()
 
 
 def test_a_restore_is_not_repeated_once_its_members_may_have_accepted_writes(lab: Lab) -> None:
@@ -805,12 +805,12 @@ def test_an_outdated_copy_of_the_folder_is_refused_until_it_takes_over(lab: Lab)
     newer = lab.state()
     lab.load_folder(outdated)
     for flags in ("", "--restore", "--uninstall"):
-        assert "cluster is outdated" in lab.refuse(flags)
+        assert "cluster/admin is outdated" in lab.refuse(flags)
     lab.set(SETTING)
     assert restarted(recovers(lab, "--take-over")) == []
     lab.check_idle()
     lab.load_folder(newer)
-    assert "cluster is outdated" in lab.refuse()
+    assert "cluster/admin is outdated" in lab.refuse()
 
 
 def test_two_members_cannot_share_a_machine(lab: Lab) -> None:

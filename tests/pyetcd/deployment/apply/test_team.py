@@ -3,7 +3,6 @@
 import json
 import os
 import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import chdir, contextmanager
 from io import StringIO
@@ -15,6 +14,7 @@ from pyetcd.deployment.draft import digest
 from pyetcd.deployment.layout import RECORD
 from tests.pyetcd.deployment.apply.lab import Lab
 from tests.pyetcd.deployment.apply.model import ADMIN, ETC
+from tests.pyetcd.deployment.apply.team import commit, git
 
 pytestmark = pytest.mark.slow
 
@@ -30,17 +30,6 @@ def as_colleague() -> Iterator[None]:
         yield
     shutil.rmtree(ADMIN)
     shutil.copytree("colleague" / ADMIN, ADMIN)
-
-
-def git(*arguments: str | Path) -> str:
-    identity = ["-c", "user.name=a", "-c", "user.email=a@example.com"]
-    return subprocess.check_output(["git", *identity, *arguments], text=True)
-
-
-def commit(folder: Path) -> None:
-    git("-C", folder, "init", "--quiet")
-    git("-C", folder, "add", ".")
-    git("-C", folder, "commit", "--quiet", "--message=change")
 
 
 @pytest.mark.parametrize("has_records", [True, False], ids=["current", "written by 1.5"])
@@ -148,11 +137,11 @@ def test_the_plan_does_not_reveal_a_deleted_secret(lab: Lab) -> None:
 def test_a_value_is_in_use_according_to_the_administrators_folder(lab: Lab) -> None:
     lab.deploy(1)
     with as_colleague():
-        lab.edit(1, f"{QUOTA}=2MiB")
+        lab.edit(1, f"{QUOTA}=2048")
         lab.apply("--allow-downtime")
     lab.set("ETCD_MAX_WALS=7")
-    assert f"Warning: {QUOTA}=2MiB" in lab.apply("--allow-downtime").output
-    lab.set(f"{QUOTA}=3MiB", "members/node1.env")
+    assert f"Warning: {QUOTA}=2048" in lab.apply("--allow-downtime").output
+    lab.set(f"{QUOTA}=3072", "members/node1.env")
     assert "invalid settings" in lab.refuse()
 
 
@@ -164,6 +153,7 @@ def test_git_gets_no_secret_from_any_folder(lab: Lab) -> None:
         for copy in (f"{name}~", f"{name}.bak", f".{name}.swp", f"#{name}#"):
             shutil.copy(ADMIN / name, ADMIN / copy)
     Path("cluster/.gitignore").unlink()
+    git("init", "cluster")
     commit(Path("cluster"))
     tracked = [Path("cluster", name) for name in git("-C", "cluster", "ls-files").split()]
     assert ADMIN / "shared.env" in tracked
@@ -206,6 +196,7 @@ def test_a_clone_works_whatever_its_name_modes_and_line_ends(lab: Lab) -> None:
     lab.deploy()
     lab.set("AWS_SECRET_ACCESS_KEY=hunter2", "secrets.env")
     lab.apply()
+    git("init", ADMIN)
     commit(ADMIN)
     git("clone", "--quiet", "--config=core.autocrlf=true", ADMIN, "second/etcd-settings")
     with chdir("second/etcd-settings"):
@@ -220,7 +211,8 @@ def test_a_clone_works_whatever_its_name_modes_and_line_ends(lab: Lab) -> None:
         assert {Path(name).stat().st_mode & 0o077 for name in (*SECRETS, ".")} == {0}
         assert "edited" not in lab.init("renew")
         assert "run `pyetcd apply`" in lab.init("revoke admin")
-        assert git("diff", "--name-only", "--ignore-cr-at-eol").split() == ["crl.pem", "state.json"]
+        changed = git("diff", "--name-only", "--ignore-cr-at-eol").split()
+        assert changed == ["crl.pem", "ledger.jsonl", "state.json"]
         assert git("ls-files", "--others", "--exclude-standard") == ""
     assert os.listdir("second") == ["etcd-settings"]
     assert "Plan:" in lab.apply("--dry-run --dir second/etcd-settings").output

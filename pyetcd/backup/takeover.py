@@ -28,12 +28,13 @@ from pyetcd.backup.etcd.log import has_log, read_member_id
 from pyetcd.base.passwords import hash_password
 from pyetcd.base.system.files import create_private, flush_directory, flush_file
 from pyetcd.config import Config
+from pyetcd.moved import logger_name
 from pyetcd.server.memory.plan import Plan
 from pyetcd.server.startup.data_dir import ETCD_ORIGINAL, TAKEOVER
 from pyetcd.server.startup.identity import BootstrapError
 from raft import DiskStorage, StorageConfig, lock_storage
 
-log = logging.getLogger(__name__)
+log = logging.getLogger(logger_name(__name__))
 
 # Later releases must recognize this text.
 _NOTICE: Final = b"pyetcd has taken over this directory. Keep this file, which locks out etcd.\n"

@@ -36,7 +36,6 @@ from pyetcd.base.parsers.urls import UrlsMap
 from pyetcd.base.system.files import (
     Replacement,
     descriptor_of,
-    flush_file,
 )
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.config.audit import AUDIT_DIRECTORY
@@ -105,7 +104,7 @@ async def save(
                 raise kind(f"{url} responded with status {response.status}: {text:.500}")
             async with _unfinished(path, response.body, progress) as unfinished:
                 content = check(unfinished.temporary)
-                unfinished.commit()
+                await asyncio.to_thread(unfinished.commit)
                 return content
     except FetchError as error:
         raise BackupError(f"{url}: the backup is incomplete: {error}") from error
@@ -136,7 +135,7 @@ async def save_database(
                 return
             except NotServed:
                 pass  # The server is etcd, so the snapshot is already complete.
-        unfinished.commit()
+        await asyncio.to_thread(unfinished.commit)
 
 
 @asynccontextmanager
@@ -154,7 +153,7 @@ async def _unfinished(
         async for piece in pieces:
             target.file.write(piece)
             progress(len(piece))
-        await asyncio.to_thread(flush_file, target.file)
+        target.file.flush()
         yield target
 
 

@@ -28,6 +28,8 @@ NEWEST_ETCD := build/etcd/installed.stamp
 HELM := build/helm/installed.stamp
 PYTHON_ETCD3 := build/python-etcd3/installed.stamp
 KUBERNETES := build/kubernetes/installed.stamp
+DRIVERS := $(patsubst %,build/drivers/%/installed.stamp,newest debian12 node java)
+DRIVER_SOURCES := scripts/bench/client_faults/drivers
 # PYTHONSAFEPATH, because otherwise the packages in the current directory hide the installed ones.
 INSTALLED := PYTHONSAFEPATH=1 build/wheel/bin/python
 CRASHES := tests/cluster/test_crash.py
@@ -75,6 +77,7 @@ Simulations and faults (tests/faults.md)
 
 Measurements (docs/reference/performance.md)
   bench              measure speed; ETCD=PATH also measures etcd
+  client-faults      compare client libraries under faults with etcd, as root: ETCD=PATH ETCD_V2=PATH
   scoreboard         measure memory under overload
 
 Generated files
@@ -94,13 +97,14 @@ Builds and tools
   helm               install Helm for the tests of the chart
   seaweedfs          install an S3 server for the tests of backups
   python-etcd3       install python-etcd3 for the tests of its replacement
+  drivers            install the libraries for client-faults
   clean              delete all environments and caches
 endef
 
 .PHONY: help setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: test-slow-faults test-slow-backups test-slow-clients test-slow-sim test-slow-scripts test-extended
-.PHONY: sim-coordination sim-links long-run test-kubernetes test-machines etcd helm python-etcd3
+.PHONY: sim-coordination sim-links long-run test-kubernetes test-machines etcd helm python-etcd3 client-faults drivers
 .PHONY: mutants mutation-test safety-mutants bench scoreboard run start kill docs site site-serve messages client lock ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -326,6 +330,12 @@ bench: $(WHEEL)
 	$(INSTALLED) -m scripts.bench.clients $(BESIDE)
 	$(INSTALLED) -m scripts.bench.scaling
 
+# Fails if a client library does worse than on etcd; needs root. It continues from the results in
+# build/client-faults. For the options, run `make client-faults ARGS=--help`.
+client-faults: $(WHEEL) $(DRIVERS)
+	$(INSTALLED) -m scripts.bench.failover --clients --rounds 5 --results build/client-faults \
+		$(BESIDE) $(if $(ETCD_V2),--etcd-v2 $(ETCD_V2)) $(ARGS)
+
 # Measures members under memory pressure. For the options, run `make scoreboard ARGS=--help`.
 scoreboard: $(TOOLS)
 	$(BIN)/python -m scripts.scoreboard $(ARGS)
@@ -449,6 +459,25 @@ $(PYTHON_ETCD3):
 	$(PYTHON) -m venv --clear $(@D)
 	$(@D)/bin/python -m pip --disable-pip-version-check install --quiet --no-compile \
 		etcd3==0.12.0 grpcio==1.86.1 protobuf==3.20.3 tenacity==6.1.0
+	touch $@
+
+# Needs npm, Maven and a JDK from version 17 on.
+drivers: $(DRIVERS)
+
+build/drivers/%/installed.stamp: $(DRIVER_SOURCES)/%.txt
+	$(PYTHON) -m venv --clear $(@D)
+	$(@D)/bin/python -m pip --disable-pip-version-check install --quiet --no-deps --requirement $<
+	touch $@
+
+build/drivers/node/installed.stamp: $(wildcard $(DRIVER_SOURCES)/node/*.js*)
+	mkdir -p $(@D) && cp $^ $(@D)
+	cd $(@D) && npm ci --loglevel=error --ignore-scripts --no-audit --no-fund
+	touch $@
+
+build/drivers/java/installed.stamp: $(addprefix $(DRIVER_SOURCES)/java/,pom.xml Driver.java)
+	rm -rf $(@D) && mkdir -p $(@D) && cp $^ $(@D)
+	cd $(@D) && mvn --quiet --batch-mode dependency:copy-dependencies -DoutputDirectory=.
+	cd $(@D) && javac -cp '*' Driver.java && jar --create --file driver.jar *.class
 	touch $@
 
 $(KUBERNETES):

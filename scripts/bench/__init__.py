@@ -1,6 +1,6 @@
 """Benchmarks; see docs/reference/performance.md. Run one as `python -m scripts.bench.NAME`.
 
-failover       how long writes pause after faults, including hung and slow disks
+failover       how long writes pause after faults, and what client libraries notice of them
 clients        the Python client, beside aetcd and python-etcd3
 large_lists    the CPU time and memory of large responses
 fairness       how long a large request delays other clients

@@ -8,8 +8,7 @@ In the rows for hung and slow disks, which need strace, all clients use the memb
 
 The table ends with the time from the start of a killed member until it has caught up.
 
-A second table shows what etcd's Go client notices while a link between two members is broken, or
-all disks stall. It needs root and Go. Each of its rows runs once, for 20 seconds.
+A second table shows what client libraries notice of faults. It needs root, Go and `make drivers`.
 
 `--etcd PATH` measures a real etcd, too.
 """
@@ -23,6 +22,7 @@ import statistics
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager
 from functools import partial
 from http.client import OK, HTTPConnection
 from pathlib import Path
@@ -30,10 +30,11 @@ from typing import Any, Final, NamedTuple
 
 from pyetcd.testing.certificates import certificates
 from pyetcd.testing.gateway import call, member_and_leader
-from scripts.bench.failover_links import BROKEN_LINKS, print_table
+from scripts.bench.client_faults import command as client_faults
+from scripts.bench.client_faults.faults import FAULTS
 from scripts.bench.members import find_leader
 from scripts.bench.options import etcd_program, is_chosen, parse, positive, require_rows
-from scripts.harness.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
+from scripts.harness.bad_disk import HAS_STRACE, delayed_flushes, stalled_disk
 from scripts.harness.load import Load
 from scripts.harness.processes import COMMAND, Cluster, Member, wait_for
 
@@ -226,21 +227,25 @@ def pause(scene: Scene) -> float:
     return began
 
 
-def delay_disk(scene: Scene, seconds: float) -> float:
-    """Delay the flushes of the member that the clients use."""
+def delay_disk(scene: Scene, delayed: Callable[[int], AbstractContextManager[None]]) -> float:
+    """Delay the disk of the member that the clients use."""
     (member,) = scene.used
     assert member.process is not None, f"{member.name} is not running"
     # The clients have no other member to try.
     scene.clients.patience_seconds = (LIMIT_SECONDS, LIMIT_SECONDS)
     scene.hold()
     began = time.monotonic()
-    with delayed_flushes(member.process.pid, seconds):
+    with delayed(member.process.pid):
         time.sleep(BAD_DISK_SECONDS)
     return began
 
 
-hang_disk: Final = partial(delay_disk, seconds=HUNG_SECONDS)
-slow_disk: Final = partial(delay_disk, seconds=SLOW_DISK_SECONDS)
+def hang_disk(scene: Scene) -> float:
+    """Block all writes of the member that the clients use, including those to its log file."""
+    return delay_disk(scene, partial(stalled_disk, directory=scene.cluster.directory))
+
+
+slow_disk: Final = partial(delay_disk, delayed=partial(delayed_flushes, seconds=SLOW_DISK_SECONDS))
 
 
 class Way(NamedTuple):
@@ -355,19 +360,25 @@ def main() -> None:
     parser.add_argument(
         "--limit", type=int, default=30_000, metavar="MS", help="end after a longer time"
     )
+    client_faults.add_options(parser)
     options = parse(parser)
-    every = [*WAYS, *BROKEN_LINKS]
+    every = FAULTS if options.clients else [*WAYS, *FAULTS]
     require_rows("--only", options.only, [row.name for row in every])
     rows = [row for row in every if is_chosen(row.name, options.only)]
-    if not HAS_STRACE and any(row.bad_disk for row in rows):
+    ways = [way for way in WAYS if way in rows]
+    if not HAS_STRACE and any(way.bad_disk for way in ways):
         print("The rows for bad disks are omitted, because strace is not installed.")
-        rows = [row for row in rows if not row.bad_disk]
-    commands = {"pyetcd": COMMAND} | ({"etcd": [options.etcd]} if options.etcd else {})
-    if ways := [way for way in WAYS if way in rows]:
-        print_failovers(ways, list(commands.values()), options)
-    # These come last, because they move this process into another network namespace.
-    if faults := [fault for fault in BROKEN_LINKS if fault in rows]:
-        print_table(faults, commands)
+        ways = [way for way in ways if not way.bad_disk]
+    if ways:
+        print_failovers(ways, [COMMAND, [options.etcd]] if options.etcd else [COMMAND], options)
+    if faults := [fault.name for fault in FAULTS if fault in rows]:
+        try:
+            has_passed = client_faults.compare(faults, options)
+        except client_faults.CannotRun as error:
+            print(f"The rows for client libraries are omitted, because {error}.")
+            has_passed = False
+        if options.clients and not has_passed:
+            raise SystemExit(1)
 
 
 def print_failovers(

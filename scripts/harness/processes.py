@@ -411,6 +411,7 @@ def request(
     body: object = None,
     seconds: float = REQUEST_SECONDS,
     tls: ssl.SSLContext | None = None,
+    token: str = "",
 ) -> Response:
     """Send a request on a new connection."""
     parts = urlsplit(url)
@@ -419,6 +420,8 @@ def request(
         headers, content = {"Content-Type": "application/x-www-form-urlencoded"}, urlencode(form)
     elif body is not None:
         headers, content = {"Content-Type": "application/json"}, json.dumps(body)
+    if token:
+        headers["Authorization"] = token
     connection = (
         http.client.HTTPConnection(parts.netloc, timeout=seconds)
         if parts.scheme == "http"

@@ -1,13 +1,21 @@
 """The measurement of failovers ends leaders, and notices lost writes."""
 
 import random
+import select
+import subprocess
 import time
 from pathlib import Path
 
 import pytest
 
 from scripts.bench.failover import WAYS, check, run
-from scripts.harness.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
+from scripts.harness.bad_disk import (
+    HAS_STRACE,
+    HUNG_SECONDS,
+    delayed_flushes,
+    full_disk,
+    stalled_disk,
+)
 from scripts.harness.processes import COMMAND, OTHER_SERVER, Cluster
 
 pytestmark = [
@@ -38,6 +46,27 @@ def test_delayed_flushes_delay_writes_only_inside_the_context(tmp_path: Path) ->
         with delayed_flushes(member.process.pid, HUNG_SECONDS):
             pass
         assert member.put("key", "fast").status == 200
+
+
+@pytest.mark.skipif(not HAS_STRACE, reason="needs strace")
+def test_bad_disk_affects_a_log_file_but_not_a_pipe(tmp_path: Path) -> None:
+    script = "echo ready; while read line; do echo writing; echo $line >&2; echo $?; done"
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+    with (
+        (tmp_path / "log").open("w") as log,
+        subprocess.Popen(["sh", "-c", script], stderr=log, **pipes) as logger,
+    ):
+        assert logger.stdout.readline() == b"ready\n"
+        with stalled_disk(logger.pid, tmp_path):
+            logger.stdin.write(b"late\n")
+            assert logger.stdout.readline() == b"writing\n"
+            assert select.select([logger.stdout], [], [], 0.3) == ([], [], [])
+        assert logger.stdout.readline() == b"0\n"
+        with full_disk(logger.pid, tmp_path):
+            logger.stdin.write(b"lost\n")
+            assert logger.stdout.readline() == b"writing\n"
+            assert logger.stdout.readline() == b"1\n"
+    assert (tmp_path / "log").read_text() == "late\n"
 
 
 def test_lost_write_is_noticed(tmp_path: Path) -> None:

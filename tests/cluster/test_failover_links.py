@@ -1,6 +1,6 @@
 """With a broken link, etcd's Go clients keep their leases and watches on every member."""
 
-import re
+import json
 import shutil
 import subprocess
 import sys
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.bench import failover, failover_links
+from scripts.harness.bad_disk import HAS_STRACE
 from scripts.harness.processes import OTHER_SERVER
 from scripts.soak.namespaces import why_not
 
@@ -21,24 +21,14 @@ REASON = why_not()
 @pytest.mark.skipif(OTHER_SERVER, reason="etcd strands the clients of the follower")
 @pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
 @pytest.mark.skipif(bool(REASON), reason=REASON or "unused")
-def test_cut_link_loses_no_lease_and_strands_no_client() -> None:
-    command = [sys.executable, "-m", "scripts.bench.failover", "--only", "working disks"]
-    output = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
-    row = re.search(r"pyetcd +\S+ s +(\d+) of (\d+) +0 of 9 +(\S+) s", output)
-    assert row, output
-    failed, requests, watch_pause = map(float, row.groups())
-    # A stranded member fails a third of the requests. Both limits allow for a busy machine.
-    assert failed < requests / 5
-    assert watch_pause < failover_links.FAULT_SECONDS / 2
-
-
-@pytest.mark.parametrize(
-    ("obstacle", "reason"),
-    [("needs root", "their setup needs root"), ("", "Go is not installed")],
-)
-def test_omitted_rows_are_explained(monkeypatch, capsys, obstacle: str, reason: str) -> None:
-    monkeypatch.setattr(failover_links, "why_not", lambda: obstacle)
-    monkeypatch.setattr(failover, "parse", lambda parser: parser.parse_args(["--only", "one-way"]))
-    monkeypatch.setenv("PATH", "")
-    failover.main()
-    assert capsys.readouterr().out == f"The rows for broken links are omitted, because {reason}.\n"
+@pytest.mark.skipif(not HAS_STRACE, reason="needs strace")
+def test_cut_link_loses_no_lease_and_strands_no_client(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "scripts.bench.failover", "--only", "cut link"]
+    subprocess.run([*command, "--libraries", "Go", "--results", tmp_path], cwd=ROOT, check=True)
+    (saved,) = tmp_path.rglob("outcomes.json")
+    outcome = json.loads(saved.read_text())["Go"]
+    assert outcome["lost_leases"] == outcome["missed_events"] == 0
+    # A stranded member fails two requests of each client, and has no events for 12 seconds.
+    # Both limits allow for a busy machine.
+    assert outcome["failed_requests"] < 6
+    assert outcome["watch_pause"] < 10

@@ -1,0 +1,91 @@
+"""The faults. Each function injects one for some seconds, and then repairs it."""
+
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from typing import Final, NamedTuple
+
+from scripts.bench.client_faults.testbed import Testbed
+from scripts.harness.bad_disk import delayed_flushes, full_disk, stalled_disk
+
+SLOW_FLUSH_SECONDS: Final = 0.7
+# Between a member's return and the next step of a rolling restart
+SETTLE_SECONDS: Final = 2.0
+
+
+def kill(testbed: Testbed, seconds: float, count: int) -> None:
+    victims = testbed.members[:count]
+    # The leader comes last, so that no election fits in between.
+    for member in reversed(victims):
+        member.kill()
+    testbed.bring_back(victims, seconds)
+
+
+def restart_in_turn(testbed: Testbed, seconds: float) -> None:
+    for position, member in enumerate(testbed.members):
+        if position:
+            time.sleep(SETTLE_SECONDS)
+        member.terminate()
+        testbed.bring_back([member], seconds)
+        testbed.call(member, "kv/range", key="AA==")
+
+
+def freeze_leader(testbed: Testbed, seconds: float) -> None:
+    testbed.members[0].stop()
+    time.sleep(seconds)
+    testbed.members[0].cont()
+
+
+def cut(testbed: Testbed, seconds: float, member: int, peers: list[int]) -> None:
+    testbed.cut(testbed.members[member], [testbed.members[peer] for peer in peers])
+    time.sleep(seconds)
+    testbed.network.heal()
+
+
+def stall_disks(testbed: Testbed, seconds: float) -> None:
+    with ExitStack() as stack:
+        for member in testbed.members:
+            stack.enter_context(stalled_disk(member.process.pid, member.directory))
+        time.sleep(seconds)
+
+
+def slow_down_disk(testbed: Testbed, seconds: float) -> None:
+    with delayed_flushes(testbed.members[0].process.pid, SLOW_FLUSH_SECONDS):
+        time.sleep(seconds)
+
+
+def fill_disk(testbed: Testbed, seconds: float) -> None:
+    leader = testbed.members[0]
+    with full_disk(leader.process.pid, leader.data_dir):
+        time.sleep(seconds)
+    if not leader.running:  # etcd exits
+        leader.start()
+
+
+class Fault(NamedTuple):
+    """A row of the table."""
+
+    title: str
+    seconds: int
+    inject: Callable[[Testbed, float], None]
+
+    @property
+    def name(self) -> str:
+        return f"{self.title}, {self.seconds} s"
+
+
+FAULTS: Final = (
+    Fault("leader killed", 3, partial(kill, count=1)),
+    Fault("leader frozen", 8, freeze_leader),
+    # Long enough for the member to notice, and for Patroni to retry for ten seconds after that
+    Fault("leader cut off", 18, partial(cut, member=0, peers=[1, 2])),
+    Fault("follower cut off", 18, partial(cut, member=1, peers=[0, 2])),
+    Fault("rolling restart", 2, restart_in_turn),
+    Fault("quorum lost", 5, partial(kill, count=2)),
+    Fault("cut link", 12, partial(cut, member=0, peers=[1])),
+    # Long enough for a write to time out and be logged, and for a lease to expire after that
+    Fault("all disks stall", 20, stall_disks),
+    Fault("leader's disk slow", 8, slow_down_disk),
+    Fault("leader's disk full", 8, fill_disk),
+)

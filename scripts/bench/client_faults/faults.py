@@ -12,6 +12,8 @@ from scripts.harness.bad_disk import delayed_flushes, full_disk, stalled_disk
 SLOW_FLUSH_SECONDS: Final = 0.7
 # Between a member's return and the next step of a rolling restart
 SETTLE_SECONDS: Final = 2.0
+# Until a member that a full disk has stopped is back, once there is space again
+RESTART_SECONDS: Final = 2.0
 
 
 def kill(testbed: Testbed, seconds: float, count: int) -> None:
@@ -59,8 +61,8 @@ def fill_disk(testbed: Testbed, seconds: float) -> None:
     leader = testbed.members[0]
     with full_disk(leader.process.pid, leader.data_dir):
         time.sleep(seconds)
-    if not leader.running:  # etcd exits
-        leader.start()
+    if not leader.running:
+        testbed.bring_back([leader], RESTART_SECONDS)
 
 
 class Fault(NamedTuple):
@@ -87,5 +89,5 @@ FAULTS: Final = (
     # Long enough for a write to time out and be logged, and for a lease to expire after that
     Fault("all disks stall", 20, stall_disks),
     Fault("leader's disk slow", 8, slow_down_disk),
-    Fault("leader's disk full", 8, fill_disk),
+    Fault("leader's disk full", 3, fill_disk),
 )

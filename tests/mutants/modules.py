@@ -23,7 +23,7 @@ from tests.mutants.runner import Runner, summary
 def main() -> None:
     """Print the survivors, and the number of mutants with each outcome."""
     parser = argparse.ArgumentParser(prog="python -m tests.mutants.modules", description=__doc__)
-    parser.add_argument("sources", nargs="+", help="a directory, a file, or FILE:LINE,LINE")
+    parser.add_argument("sources", nargs="+", help="a directory, a file, or FILE:LINE,FUNCTION")
     parser.add_argument("--since", metavar="COMMIT", help="only the lines added since this commit")
     parser.add_argument("--sample", type=int, help="try only this many mutants")
     parser.add_argument("--tests", nargs="+", default=[], help="use only these tests")
@@ -64,21 +64,29 @@ def equivalents() -> dict[str, dict[str, str]]:
 
 
 def select(source: str, since: str | None) -> list[Mutant]:
-    """Return the mutants of a directory, a file, or some of its lines."""
-    name, _, numbers = source.partition(":")
+    """Return the mutants of a directory, a file, or some of its lines or functions."""
+    name, _, places = source.partition(":")
     if not Path(name).exists():
         sys.exit(f"{name} does not exist")
     mutants = []
     for path in sorted(Path(name).rglob("*.py")) if Path(name).is_dir() else [Path(name)]:
         found = list(mutants_of(str(path), path.read_text()))
-        if numbers:
-            lines = {int(number) for number in numbers.split(",")}
-            found = [mutant for mutant in found if mutant.original.lineno in lines]
+        if places:
+            found = [mutant for place in places.split(",") for mutant in _at(place, found)]
         if since is not None:
             added = added_lines(since).get(path, set())
             found = [mutant for mutant in found if not added.isdisjoint(mutant.lines)]
         mutants += found
     return mutants
+
+
+def _at(place: str, mutants: list[Mutant]) -> list[Mutant]:
+    found = [
+        mutant
+        for mutant in mutants
+        if place == str(mutant.original.lineno) or mutant.name.startswith(f"{place}:")
+    ]
+    return found or sys.exit(f"the line or function {place} has no mutants")
 
 
 @cache

@@ -34,6 +34,7 @@ _MEMORY_LIMIT: Final = 4 << 30  # A mutant may allocate without end.
 class _Failure(NamedTuple):
     test: int
     seconds: float
+    is_hang: bool
 
 
 class Runner:
@@ -108,16 +109,25 @@ class Runner:
         if failure is None:
             return "survived"
         culprit = failure.test
-        if failure.seconds > 1 + 2 * self._durations[culprit]:
-            # A timeout counts only if the machine is not to blame, so the original must be quick.
-            start = time.monotonic()
-            if self._first_failure([culprit]) or time.monotonic() - start > failure.seconds / 3:
-                return "timed out"
+        is_slow = failure.seconds > 1 + 2 * self._durations[culprit]
+        if is_slow and not self._is_to_blame(mutant, failure):
+            return "timed out"
         if not self._catches[mutant.path, culprit] and self._first_failure([culprit]) is not None:
             del self._durations[culprit]  # It depends on the tests before it, or is flaky.
             return self._try(mutant)
         self._catches[mutant.path, culprit] += 1
         return "caught"
+
+    def _is_to_blame(self, mutant: Mutant, failure: _Failure) -> bool:
+        """Return whether a slow failure is due to the mutant, and not to a busy machine."""
+        start = time.monotonic()
+        if self._first_failure([failure.test]) is not None:
+            return False
+        if time.monotonic() - start < failure.seconds / 3:
+            return True
+        # The original is slow too, perhaps because of a shared fixture, so a hang proves nothing.
+        again = self._first_failure([failure.test], mutant)
+        return again is not None and not again.is_hang
 
     def _choose_tests(self, mutant: Mutant) -> list[int]:
         """Return the tests of the mutant's line that fit into the time, the likeliest first."""
@@ -174,7 +184,7 @@ class Runner:
                 start = time.monotonic()
                 is_ready = select.select([output], [], [], patience)[0]
                 if not is_ready or not os.read(output.fileno(), 1):
-                    return _Failure(number, time.monotonic() - start)
+                    return _Failure(number, time.monotonic() - start, is_hang=not is_ready)
         return None
 
     def _install(self, code: CodeType) -> None:
@@ -201,7 +211,7 @@ def _forked(work: Callable[[BinaryIO], None]) -> Iterator[BinaryIO]:
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as scratch:
         if (child := os.fork()) == 0:
             try:
-                os.setsid()
+                os.setpgid(0, 0)  # Not a new session, for which Linux would ignore `nice`.
                 tempfile.tempdir = scratch
                 with open(writing, "wb") as output:
                     work(output)

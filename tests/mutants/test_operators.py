@@ -84,7 +84,7 @@ def test_mutants_narrow_an_expression(expression, results):
 
 def test_safety_modules_and_their_tests_exist():
     paths = [path for area in AREAS.values() for path in area["modules"] + area["tests"]]
-    assert [path for path in paths if not Path(path).exists()] == []
+    assert [path for path in paths if not Path(path.partition(":")[0]).exists()] == []
 
 
 @pytest.mark.slow

@@ -4,9 +4,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from pyetcd.client import Unavailable
+from pyetcd.client import Put, Txn, Unavailable
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.kv import execute
 from pyetcd.protocol.messages import Message, rpc
 from pyetcd.v3.methods import METHODS
 from tests.pyetcd.v3.shapes import every, placements
@@ -40,3 +41,6 @@ async def test_request_may_be_repeated_only_if_it_is_harmless_or_the_caller_says
         with pytest.raises(Unavailable) as raised:
             await gateway.call(request, Message, target="/", **options)
         assert raised.value.maybe_done != (is_harmless or bool(options)), request
+    with pytest.raises(Unavailable) as raised:
+        await execute(gateway, Txn([], [Put("k", "")]), **options)
+    assert raised.value.maybe_done != bool(options)

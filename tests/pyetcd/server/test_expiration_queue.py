@@ -42,3 +42,20 @@ def test_queue_agrees_with_a_sorted_dictionary(changes):
         assert queue.first() == min(((when, key) for key, when in expected.items()), default=None)
         assert len(queue) == len(expected)
         queue.check()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", [1, 2000])
+def test_queue_keeps_every_item_in_order_when_it_rebuilds_its_heap(step):
+    queue, expected = ExpirationQueue(), {}
+    for number in range(5000):
+        expected[number % 1500] = moment = number * 7919 % 5003
+        queue.put(number % 1500, moment)
+    for start in range(300, 1600, step):
+        queue.remove_all(range(start, start + step))
+    queue.check()
+    order = sorted(range(300), key=expected.get)
+    assert [*queue] == order
+    for item in order:
+        assert queue.first() == (expected[item], item)
+        queue.put(item, None)

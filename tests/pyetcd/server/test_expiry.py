@@ -1,15 +1,20 @@
 """Keys expire at their time, by cluster time alone."""
 
+import asyncio
 import itertools
 import json
+from unittest.mock import Mock
 
 import pytest
 
-from pyetcd.server.expiry import CHECK_SECONDS, FIRST_LIMIT, IDLE_SECONDS, SYNC_LIMIT
+from pyetcd.protocol.v2_errors import RaftInternal
+from pyetcd.server.commands import Sync
+from pyetcd.server.expiry import CHECK_SECONDS, FIRST_LIMIT, IDLE_SECONDS, SYNC_LIMIT, Expiry
 from pyetcd.v2.commands import Set, Ttl
 from scripts.sim.member import SimulatedMember
 from scripts.sim.network.wire import Call
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
+from tests.support.virtual_time import virtual
 
 SOON = 0.1
 
@@ -190,3 +195,24 @@ def test_member_that_is_cut_off_shows_no_negative_v2_ttl():
     read = request(cluster, follower, "GET /v2/keys/t")
     cluster.run(0.01)
     assert read == [0]
+
+
+@pytest.mark.sources_only("replaces the parts of a member")
+@pytest.mark.parametrize(("seconds", "limit"), [(0, SYNC_LIMIT), (1, 1)])
+@virtual
+async def test_only_the_leader_syncs_one_at_a_time_and_within_the_limits(seconds, limit):
+    applier = Mock(next_expiration=lambda: 0, pending_bump=None, expiry_seconds=seconds)
+    pending, node = Mock(), Mock()
+    expiry = Expiry(applier, pending, node, Mock(now=lambda: 1))
+    expiry.start()
+    await asyncio.sleep(1)
+    assert not pending.propose.called
+    node.leadership.role = "leader"
+    for count in range(1, 10):
+        await asyncio.sleep(1.01)
+        assert pending.propose.call_count == count
+        command, done = pending.propose.call_args.args
+        done(None if count < 9 else RaftInternal("timed out"))
+    expiry.stop()
+    await asyncio.sleep(1)
+    assert (command, pending.propose.call_count) == (Sync(limit), 9)

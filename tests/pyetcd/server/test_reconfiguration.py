@@ -2,16 +2,18 @@
 
 from itertools import combinations_with_replacement
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
 from pyetcd.config import parse
 from pyetcd.server.cluster.membership import (
+    MAX_REMOVED,
     LastMember,
     Member,
     NotEnoughStartedMembers,
     RelayNeeded,
+    TooManyRemoved,
     UnhealthyCluster,
 )
 from pyetcd.server.cluster.reconfiguration import check_relay
@@ -31,18 +33,20 @@ ADD = AddMember(99, "", URLS)
 STATES = ("up", "down", "new", "learner up", "learner down")
 
 
-def refusal(states: dict[int, str], method: str, *arguments, **options) -> type | None:
-    """Ask member 1 for a change, and return the class of its refusal."""
+def refusal(
+    states: dict[int, str], method: str, *arguments, relay=0, removed=0, **options
+) -> type | None:
+    """Ask member 1 for a change, and return the class of its refusal. `relay` links it to 2."""
     members = {
         number: Member(number, "" if state == "new" else "m", URLS, is_learner="learner" in state)
         for number, state in states.items()
     }
-    cluster = SimpleNamespace(members=members, in_order=members.values, removed=())
+    cluster = SimpleNamespace(members=members, in_order=members.values, removed=range(removed))
     transport = SimpleNamespace(
         peer_ids=[*states][1:],
         active_since=lambda peer: 0.0 if "up" in states[peer] else None,
         is_connected=lambda peer: "up" in states[peer],
-        relay_to=lambda _: 0,
+        relay_to=lambda peer: relay if peer == 2 else 0,
         relay_from=lambda _: 0,
     )
     applier = SimpleNamespace(cluster=cluster, raft_index=1)
@@ -97,3 +101,29 @@ def test_relay_of_the_quorum_is_neither_removed_nor_replaced(
         check_relay(change, members, 1, links)
     for harmless in (RemoveMember(2), ADD, PromoteMember(3)):
         check_relay(harmless, members, 1, links)
+
+
+@pytest.mark.parametrize("learners", range(3))
+@pytest.mark.parametrize("spare_voters", range(2))
+def test_only_voters_can_make_a_relay_dispensable(learners: int, spare_voters: int) -> None:
+    states = dict(enumerate(["up"] * (3 + spare_voters) + ["learner up"] * learners, start=1))
+    assert refusal(states, "remove", 3, relay=3) is (None if spare_voters else RelayNeeded)
+
+
+def test_limit_on_removed_members_stops_only_additions() -> None:
+    states = dict.fromkeys((1, 2, 3), "up")
+    assert refusal(states, "add", URLS, removed=MAX_REMOVED - 1) is None
+    assert refusal(states, "add", URLS, removed=MAX_REMOVED) is TooManyRemoved
+    assert refusal(states, "remove", 3, removed=MAX_REMOVED) is None
+
+
+def test_every_change_is_tied_to_its_client_so_that_it_is_not_retried_after_a_disconnect() -> None:
+    applier, pending, client = MagicMock(), Mock(), Mock()
+    config = parse(["--strict-reconfig-check=false"], {})
+    changes = MemberChanges(1, config, applier, pending, Mock(), int, lambda *_: True)
+    for is_learner in (False, True):
+        assert changes.add(URLS, id, client, is_learner=is_learner).is_learner == is_learner
+    changes.promote(2, id, client)
+    changes.remove(2, id, client)
+    changes.update(2, URLS, id, client)
+    assert [[*call.args, *call.kwargs.values()][-1] for call in pending.mock_calls] == [client] * 5

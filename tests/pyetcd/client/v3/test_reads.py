@@ -122,3 +122,11 @@ def test_serializable_reads_need_no_quorum(server: str) -> None:
             assert client.txn([], [Get("k", serializable=True)]).found[0] is not None
         with Client(survivor.url, timeout_seconds=0.1) as client, pytest.raises(Unavailable):
             client.get("k")
+
+
+@pytest.mark.slow
+def test_listing_that_is_converted_in_steps_is_complete(etcd: Any, monkeypatch) -> None:
+    monkeypatch.setattr("pyetcd.client.v3.kv.DEFAULT_PAGE_SIZE", 2)
+    for key in "abcde":
+        etcd.client.put(key, "")
+    assert [kv.key for kv in etcd.client.get_prefix("").kvs] == [*"abcde"]

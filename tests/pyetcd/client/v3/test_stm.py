@@ -318,3 +318,8 @@ async def test_conditions_also_guard_a_function_that_only_reads(async_client: As
         assert await async_client.stm(lambda stm: stm.get("k"), conditions=[lock.condition]) is None
     with pytest.raises(ConditionFailed):
         await async_client.stm(lambda stm: stm.get("k"), conditions=[lock.condition])
+
+
+def test_every_condition_must_be_a_comparison(client: Client) -> None:
+    with pytest.raises(TypeError, match="conditions must be a list of Compare"):
+        client.stm(lambda stm: None, conditions=[Compare("k", "version", "==", 0), True])

@@ -5,7 +5,8 @@ from unittest.mock import Mock
 import pytest
 
 from pyetcd.client import Client, Compare, Delete, Get, Put, Txn, Unavailable
-from pyetcd.protocol.messages.rpc import RangeRequest
+from pyetcd.client.v3.kv import fill_if_empty
+from pyetcd.protocol.messages.rpc import RangeRequest, TxnRequest
 from pyetcd.testing import Server
 from tests.pyetcd.client.v3.relay import Relay
 
@@ -101,3 +102,8 @@ def test_transaction_without_operations_sends_a_linearizable_read(
     assert (result.succeeded, result.found) == (not version, ())
     (operation,) = sent.call_args.args[0].failure
     assert operation.request_range == RangeRequest(b"missing", count_only=True)
+
+
+def test_transaction_without_any_part_gets_an_operation_that_etcd_logs() -> None:
+    assert fill_if_empty(request := TxnRequest())
+    assert [operation.request_txn for operation in request.failure] == [TxnRequest()]

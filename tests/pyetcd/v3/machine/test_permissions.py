@@ -119,3 +119,16 @@ def test_cached_permission_for_a_lease_always_matches_its_current_keys(seed: int
             attached.difference_update(detached)
         for writable, own in random.sample(users, 2):
             assert lease.is_within(writable) == (attached <= own)
+
+
+def test_attaching_and_detaching_keys_reaches_every_lease_and_every_cached_user() -> None:
+    leases, users = Leases(), [KeyRanges([(b"a", b"b")]) for _ in range(3)]
+    for lease_id in (1, 2, 3):
+        leases.add(Lease(lease_id, 60, 0))
+        leases.attach(b"a%d" % lease_id, lease_id)
+    assert all(map(leases.are_within, users))
+    for lease in leases:
+        lease.attach(b"x%d" % lease.id)
+        assert not any(map(lease.is_within, users))
+    leases.detach_all([b"x1", b"x2", b"x3"])
+    assert all(map(leases.are_within, users))

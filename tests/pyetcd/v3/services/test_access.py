@@ -1,19 +1,19 @@
 """Sends every shape of a small request, and compares the denials with a key-by-key model."""
 
 from collections.abc import Iterator
-from itertools import product
+from itertools import permutations, product
 from typing import Any
 
 import pytest
 
+from pyetcd.protocol.messages import DecodeError, history, lease, maintenance, rpc
 from pyetcd.protocol.messages import auth_service as auth
-from pyetcd.protocol.messages import history, lease, maintenance, rpc
 from pyetcd.protocol.messages.auth import Permission, Type
 from pyetcd.protocol.v3_errors import PERMISSION_REFUSED
 from pyetcd.v3.methods import METHODS
 from tests.pyetcd.v3.filled import filled
 from tests.pyetcd.v3.services.secured import Secured, secured
-from tests.pyetcd.v3.shapes import every, placements, request_in
+from tests.pyetcd.v3.shapes import every, operation, placements, request_in
 
 pytestmark = pytest.mark.slow
 
@@ -173,3 +173,18 @@ def test_watch_without_a_key_needs_permission_for_the_smallest_key(world):
 
 def test_empty_operation_is_invalid_rather_than_denied(world):
     assert denials(world, "KV.Txn", [rpc.TxnRequest(success=[rpc.RequestOp()])]) == [False]
+
+
+def test_operation_cannot_hide_a_second_request_behind_the_one_that_is_checked():
+    requests = READ, rpc.PutRequest(b"f"), rpc.DeleteRangeRequest(b"f"), rpc.TxnRequest()
+    for first, last in permutations(map(operation, requests), 2):
+        assert rpc.RequestOp.decode(first.encode() + last.encode()) == last
+        with pytest.raises(DecodeError, match="only one of"):
+            rpc.RequestOp.from_json(first.to_dict() | last.to_dict())
+
+
+def test_each_renewal_of_a_batch_is_checked_again_if_permissions_change_before_it(world):
+    revocation = auth.AuthRoleRevokePermissionRequest("s", b"e", b"f")
+    world.client.begin("Auth.RoleRevokePermission", revocation, token=world.root)
+    renewals = [rpc.LeaseKeepAliveRequest(lease_id) for lease_id in (2, 4, 2, 4)]
+    assert denials(world, "Lease.LeaseKeepAlive", renewals) == [False, True, False, True]

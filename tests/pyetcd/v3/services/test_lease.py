@@ -1,8 +1,19 @@
 import pytest
 
-from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
+from pyetcd.protocol.messages.lease import (
+    LeaseGrantRequest,
+    LeaseLeasesRequest,
+    LeaseTimeToLiveRequest,
+)
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest
-from pyetcd.protocol.v3_errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, NO_LEADER, NOT_SENT
+from pyetcd.protocol.v3_errors import (
+    LEASE_EXISTS,
+    LEASE_TTL_TOO_LARGE,
+    NO_LEADER,
+    NOT_SENT,
+    UNAVAILABLE,
+)
+from pyetcd.v3.store.keys import PAGE_KEYS
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 
@@ -104,3 +115,59 @@ def test_holders_of_revoked_leases_are_forgotten():
             client.store.revoke_lease(lease_id)
     assert 1 in service.holders
     assert len(service.holders) < 1500
+
+
+@pytest.mark.slow
+def test_leases_are_listed_by_expiration_and_then_by_id():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for lease_id, ttl in ((1, 90), (3, 60), (2, 60)):
+        client.store.grant_lease(lease_id, ttl, now=0)
+    listed = client.ask("Lease.LeaseLeases", LeaseLeasesRequest()).leases
+    assert [status.ID for status in listed] == [2, 3, 1]
+
+
+@pytest.mark.slow
+@pytest.mark.sources_only("replaces the clocks of a member")
+def test_time_to_live_is_exact_around_the_expiration_even_before_the_revocation(monkeypatch):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 1))
+    for nanoseconds_left, ttl in ((10**9 + 1, 1), (10**9, 0), (0, 0), (-1, -1)):
+        now = client.store.leases.get(1).expiration - nanoseconds_left
+        for clock in ("cluster_time", "latest_cluster_time"):
+            monkeypatch.setattr(client.member.server, clock, lambda now=now: now)
+        assert ttl == client.ask("Lease.LeaseTimeToLive", LeaseTimeToLiveRequest(1)).TTL
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_patient", [False, True])
+def test_each_stream_of_a_batch_gets_its_response_or_its_error(is_patient):
+    cluster = SimulatedCluster(3)
+    client = Client(cluster, cluster.followers[0])
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 1))
+    streams = [client.open("Lease.LeaseKeepAlive") for _ in range(3)]
+    for call, requests in streams:
+        call.is_patient = is_patient
+        requests.on_message(LeaseKeepAliveRequest(1))
+    cluster.run(1)
+    assert [response.TTL for call, _ in streams for response in call.take()] == [60] * 3
+    finished, requests = streams.pop()
+    requests.on_end()
+    assert finished.ended == "OK"
+    cluster.isolate(client.member)
+    for _, requests in streams:
+        requests.on_message(LeaseKeepAliveRequest(1))
+    cluster.run(20)
+    assert [(call.ended[0], call.messages) for call, _ in streams] == [(UNAVAILABLE, [])] * 2
+
+
+@pytest.mark.slow
+def test_time_to_live_lists_more_keys_than_fit_into_a_page():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 1))
+    keys = [b"%05d" % number for number in range(PAGE_KEYS + 1)]
+    for key in keys:
+        client.store.leases.attach(key, 1)
+    assert client.ask("Lease.LeaseTimeToLive", LeaseTimeToLiveRequest(1, True)).keys == keys

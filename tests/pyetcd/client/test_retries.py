@@ -1,0 +1,139 @@
+"""However its endpoints fail, the client stops once a write may have been executed."""
+
+import json
+from contextlib import nullcontext, suppress
+from itertools import product
+
+import pytest
+
+from pyetcd.client.endpoints import Endpoints, Ranked
+from pyetcd.client.errors import Attempt, BadSetting, Closed, Unavailable
+from pyetcd.client.exchange import complete
+from pyetcd.client.request import Answer, EndpointRequest
+from pyetcd.client.transport import EXPECT, NEEDS_LEADER, NoAnswer
+
+URLS = Ranked(["http://a:1", "http://b:1"])
+WRITE = EndpointRequest("POST", "/v3/kv/put", b"{}")
+
+
+def error(status: int, message: str) -> Answer:
+    return Answer(status, json.dumps({"message": f"etcdserver: {message}"}).encode())
+
+
+# What an attempt can return or raise, by what that says about the request
+FINAL = {
+    "done": Answer(200, b"{}"),
+    "invalid": error(400, "key is not provided"),
+    "unhealthy": error(503, "unhealthy cluster"),
+}
+NOT_EXECUTED = {
+    "refused": NoAnswer(Attempt("", "refused", unreachable=True, unsent=True)),
+    "no leader": error(503, "no leader"),
+    "moved": Answer(307, b""),
+}
+UNKNOWN = {
+    "reset": NoAnswer(Attempt("", "reset", unreachable=True)),
+    "timed out": error(503, "request timed out"),
+    "leader changed": error(503, "leader changed"),
+    "internal": error(500, "internal error"),
+    "bad gateway": Answer(502, b"<html>"),
+    "see other": Answer(303, b""),
+}
+OUTCOMES = FINAL | NOT_EXECUTED | UNKNOWN
+LEARNER = {"learner": error(400, "rpc not supported for learner")}
+
+
+class Scripted:
+    """A transport whose attempts have the given outcomes, and succeed after that."""
+
+    def __init__(self, *script: str, location: str = "") -> None:
+        self.script, self.location = iter(script), location
+        self.outcomes, self.sent = [], []
+
+    async def exchange(self, endpoint, url, request, headers, on_header):
+        self.sent.append((url, headers))
+        self.request, self.on_header = request, on_header
+        self.outcomes.append(name := next(self.script, "done"))
+        if isinstance(outcome := (OUTCOMES | LEARNER)[name], Exception):
+            raise type(outcome)(outcome.attempt)
+        return outcome, self.location or url
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize(
+    "request_", [WRITE, WRITE._replace(idempotent=True), EndpointRequest("GET", "/v2/keys")]
+)
+def test_request_is_sent_again_exactly_while_that_is_harmless(request_, count):
+    decisive = FINAL | UNKNOWN if request_ is WRITE else FINAL
+    for script in product(OUTCOMES, repeat=3):
+        transport = Scripted(*script)
+        endpoints = Endpoints(Ranked(URLS[:count]), transport=transport)
+        try:
+            result = complete(endpoints.send(request_))
+        except Unavailable as failure:
+            result = failure
+        *earlier, last = transport.outcomes
+        assert decisive.keys().isdisjoint(earlier), script
+        if last in FINAL:
+            assert result == FINAL[last], script
+            assert transport.sent[-1][0].startswith(endpoints.preferred), script
+        else:
+            assert result.maybe_done == (last in decisive), script
+            assert result.maybe_done or len({url for url, _ in transport.sent}) == count, script
+            if result.maybe_done and count > 1:
+                assert not transport.sent[-1][0].startswith(endpoints.preferred), script
+
+
+def test_password_follows_a_redirect_only_to_an_endpoint():
+    others = ["http://a:10", "http://a:1@c:1", "https://a:1", "http://c:1/http://a:1"]
+    for base, is_secret, is_anonymous in product([*URLS, *others], (False, True), (False, True)):
+        transport = Scripted("moved", location=f"{base}/there")
+        endpoints = Endpoints(URLS, transport=transport)
+        endpoints.authorization = "token"
+        with suppress(Unavailable):
+            complete(endpoints.send(WRITE._replace(secret=is_secret, is_anonymous=is_anonymous)))
+        has_token = ["Authorization" in headers for _, headers in transport.sent[1:]]
+        expected = [not is_anonymous] if base in URLS else [] if is_secret else [False]
+        assert has_token == expected, base
+
+
+def test_new_endpoints_never_downgrade_a_password_to_plain_text():
+    lists = [*product(("http://a:1", "https://a:1"), ("http://b:1", "https://b:1"))]
+    for old, new, user in product(lists, lists, ("", "alice")):
+        endpoints = Endpoints(old, username=user, transport=Scripted())
+        allowed = {*new} & {*old} if user and old == lists[-1] else {*new}
+        with nullcontext() if allowed else pytest.raises(BadSetting):
+            endpoints.replace(new)
+        assert {*endpoints.urls} == (allowed or {*old})
+
+
+@pytest.mark.parametrize("prefers_leader", [False, True])
+@pytest.mark.parametrize(("outcome", "rounds"), [("no leader", 2), ("internal", 1)])
+def test_only_members_that_did_not_begin_get_a_second_chance(outcome, rounds, prefers_leader):
+    transport, tried = Scripted(*[outcome] * 9), []
+    request = WRITE._replace(idempotent=True, prefers_leader=prefers_leader)
+    with pytest.raises(Unavailable):
+        complete(Endpoints(URLS, transport=transport).send(request, id, on_attempt=tried.append))
+    assert tried == [*URLS] * rounds
+    assert (transport.request.has_alternatives, transport.on_header) == (True, id)
+    needs_leader = [NEEDS_LEADER.items() <= headers.items() for _, headers in transport.sent]
+    assert needs_leader == [prefers_leader, prefers_leader, False, False][: len(tried)]
+
+
+def test_write_passes_over_a_learner_and_is_not_sent_by_a_closed_client():
+    endpoints = Endpoints(URLS, transport=Scripted("learner"))
+    assert complete(endpoints.send(WRITE)) == FINAL["done"]
+    endpoints.is_closed = True
+    with pytest.raises(Closed):
+        complete(endpoints.send(WRITE))
+
+
+@pytest.mark.parametrize(
+    "request_", [WRITE, WRITE._replace(idempotent=True), WRITE._replace(method="GET", body=b"")]
+)
+def test_body_waits_for_a_sign_of_life_unless_it_is_repeatable_and_the_member_known(request_):
+    endpoints = Endpoints(URLS, transport=(transport := Scripted()))
+    for waits in (bool(request_.body), request_ is WRITE):
+        complete(endpoints.send(request_._replace(content_type="type")))
+        assert transport.sent[-1][1] == {"Content-Type": "type", **(EXPECT if waits else {})}

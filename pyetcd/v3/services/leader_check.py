@@ -15,7 +15,7 @@ from pyetcd.v3.transport.call import Call
 # The following limits count election timeouts since the last contact with a leader. etcd needs up
 # to two to notice the loss, and closes its streams after three to five. We notice a crash at once,
 # but clients must not pay for that with their streams.
-NEW_STREAM_TIMEOUTS: Final = 2
+NEW_CALL_TIMEOUTS: Final = 2
 STREAM_TIMEOUTS: Final = 5
 # A stream with a pending renewal is closed sooner, because its lease depends on the failover.
 URGENT_STREAM_TIMEOUTS: Final = 3
@@ -34,9 +34,13 @@ class LeaderCheck:
         server.pending.on_leaderless.append(self._check_streams)
 
     def check(self, call: Call) -> None:
-        """Raise V3Error if the call needs a leader and there is none."""
-        if self._server.reasons(LEADERLESS) and needs_leader(call):
-            raise V3Error(*NO_LEADER)
+        """Raise V3Error if the call needs a leader and there is none.
+
+        gRPC libraries wait for a short election, since the login that precedes a stream must not
+        fail either. Our own clients send no user agent, and gain from trying another member first.
+        """
+        if needs_leader(call):
+            self._require_leader(may_wait=call.metadata("user-agent") != "")
 
     def add(
         self, call: Call, fail: Callable[[V3Error], None], is_urgent: Callable[[], bool] = bool
@@ -46,12 +50,16 @@ class LeaderCheck:
         Raises V3Error instead if the leader is already lost, and no election is likely to help.
         """
         if needs_leader(call):
-            if self._has_lasted(NEW_STREAM_TIMEOUTS) or self._server.reasons((BEHIND,)):
-                self.check(call)
+            self._require_leader(may_wait=True)
             self._streams[call] = fail, is_urgent
 
     def remove(self, call: Call) -> None:
         self._streams.pop(call, None)
+
+    def _require_leader(self, *, may_wait: bool) -> None:
+        is_waiting = may_wait and not self._has_lasted(NEW_CALL_TIMEOUTS)
+        if self._server.reasons((BEHIND,) if is_waiting else LEADERLESS):
+            raise V3Error(*NO_LEADER)
 
     def _has_lasted(self, timeouts: int) -> bool:
         return self._server.pending.outage_seconds > timeouts * self._timeout_seconds

@@ -3,7 +3,7 @@
 import pytest
 
 from pyetcd.protocol.messages.election import LeaderRequest
-from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest
+from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, PutRequest
 from pyetcd.protocol.v3_errors import NO_LEADER, V3Error
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
@@ -36,6 +36,19 @@ def test_stream_that_is_opened_during_an_election_survives():
     streams = open_streams(client)
     cluster.run(10)
     assert [stream.ended for stream in streams] == [None] * 3
+
+
+def test_other_libraries_calls_wait_for_an_election_but_not_for_an_outage():
+    cluster = cluster_with_timeout(1)
+    client, put = Client(cluster, cluster.followers[0]), PutRequest(b"k")
+    go_client = {"user-agent": "grpc-go/1.79.3", "hasleader": "true"}
+    cluster.kill(cluster.leader)
+    cluster.run(0.02)
+    assert client.ask("KV.Put", put, hasleader="true") == NO_LEADER
+    assert client.ask("KV.Put", put, **go_client).header
+    kill_others(cluster, client.member)
+    cluster.run(2.5)
+    assert client.begin("KV.Put", put, **go_client).ended == NO_LEADER
 
 
 @pytest.mark.slow

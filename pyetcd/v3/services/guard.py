@@ -105,7 +105,8 @@ class Guard:
             # Identify the sender now, because it may disconnect during the wait.
             sender = None if self.auditor is None else self.auditor.sender_of(call)
             again = partial(self.admit_now, request, call, method, fail, sender=sender, login=login)
-            self._server.read_index(again, call, request)
+            # Pass an empty request, or anyone could write to the log of slow requests.
+            self._server.read_index(again, call, type(request)())
         else:
             method(request, call)
 

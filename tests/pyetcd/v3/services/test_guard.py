@@ -1,4 +1,4 @@
-"""Tokens of streams stay valid without a long step for all of them."""
+"""The guard keeps the tokens of streams valid in short steps, and logs no unauthorized key."""
 
 from collections.abc import Callable
 from itertools import count
@@ -8,11 +8,12 @@ from unittest.mock import Mock
 import pytest
 
 from pyetcd.base.scheduler import SLICE_SECONDS, Scheduler
-from pyetcd.protocol.messages.rpc import WatchResponse
+from pyetcd.protocol.messages.rpc import PutRequest, WatchResponse
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.guard import STREAMS_PER_STEP, Guard
 from pyetcd.v3.services.tokens import Identity
 from tests.pyetcd.v3.services.clients import RecordedCall
+from tests.pyetcd.v3.services.secured import secured
 
 
 class Server:
@@ -84,3 +85,14 @@ def test_streams_share_one_timer_which_stops_with_the_last_of_them(ttl, interval
     seconds, callback = server.call_later.call_args.args
     callback()
     assert (seconds, server.call_later.call_count) == (interval, 1)
+
+
+def test_slow_request_shows_its_key_only_if_it_was_permitted() -> None:
+    world = secured(3)
+    client = world.client
+    world.cluster.isolate(client.member)
+    client.begin("KV.Put", PutRequest(b"a"), token=world.alice)
+    client.begin("KV.Put", PutRequest(b"from a stranger"))
+    world.cluster.run(10)
+    recorded = client.member.server.pending.slow.latest
+    assert {(slow.kind, slow.key) for slow in recorded} == {("Put", b"a"), ("Put", b"")}

@@ -183,3 +183,13 @@ def test_password_that_only_the_log_of_etcd_3_4_has_is_kept(tmp_path: Path) -> N
     take_over(config, MEMORY)
     stored = read_member(storage_of(config)).v3.auth.password_hash("anna") or ""
     assert bcrypt.checkpw(b"secret", stored.encode())
+
+
+def test_committed_takeover_is_not_finished_without_its_wal_dir(tmp_path: Path) -> None:
+    config = etcd_member(tmp_path, f"--wal-dir={tmp_path}/wal")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(takeover._Takeover, "_finish", lambda _: None)
+        take_over(config, MEMORY)
+    assert_refused(config_of(tmp_path), "set --wal-dir")
+    take_over(config, MEMORY)
+    assert_converted(config)

@@ -55,3 +55,20 @@ def test_compaction_during_an_outage_ends_a_watch_but_no_wait_for_a_lock(etcd, s
         assert waiter.result(WAIT_SECONDS)
         with pytest.raises(RevisionCompactedError):
             client.watch_once("k", start_revision=1)
+
+
+def test_rejection_after_a_recovery_is_not_reported_as_a_lost_connection(etcd: Server) -> None:
+    etcd.enable_auth("root's")
+    etcd.client.user_add("app", "secret")
+    etcd.client.user_grant_role("app", "root")
+    link = etcd.link()
+    with etcd3.client(link.url, user="app", password="secret", reconnect_seconds=60) as client:
+        events, _ = client.watch("k")
+        link.crash()
+        link.heal()
+        etcd.client.put("k", "v")
+        assert next(events).value == b"v"
+        etcd.client.user_revoke_role("app", "root")
+        etcd.client.put("k", "forbidden")
+        with pytest.raises(etcd3.exceptions.RpcError):
+            next(events)

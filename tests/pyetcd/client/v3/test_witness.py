@@ -25,6 +25,7 @@ LARGE = "v" * 300_000
 HISTORIES = {
     "no event": ([("k", "blue")], [], [("k", "green")]),
     "missing key": ([("other", "")], [], [("k", "green")]),
+    "extra key": ([("k", "1"), ("other", "")], [], [("k", "1"), ("k2", "")]),
     "lost write": ([("k", "1")], [("k", "2")], [("k", "1"), ("other", "")]),
     "lost key": ([("k", "1")], [("k2", "")], [("k", "1"), ("other", "")]),
     "lost deletion": ([("k", "1")], [("k", None)], [("k", "1"), ("other", "")]),

@@ -1,11 +1,13 @@
 """No merge of the folder loses a certificate, weakens a revocation or revokes too much."""
 
+import json
 from contextlib import chdir
 from random import Random
 
 import pytest
 
 from pyetcd.deployment.authority import parse_certificates
+from pyetcd.deployment.history import History
 from tests.pyetcd.deployment.apply.lab import Lab
 from tests.pyetcd.deployment.apply.model import ADMIN, ETC
 from tests.pyetcd.deployment.apply.team import RESOLUTIONS, Administrator, commit, form_team, git
@@ -270,3 +272,25 @@ def test_a_damaged_ledger_is_refused(lab: Lab, line: str) -> None:
     lab.deploy(1)
     lab.set(line, "ledger.jsonl")
     assert "ledger.jsonl, line 6 is damaged" in lab.refuse()
+
+
+def test_a_second_revocation_covers_a_readmission_that_was_not_pulled(lab: Lab) -> None:
+    ann, bob = form_team(lab)
+    ann.init("revoke laptop")
+    ann.push()
+    bob.pull()
+    bob.init("client laptop")
+    bob.push()
+    ann.init("revoke laptop")
+    ann.pull()
+    assert ann.apply().status == 0
+    assert not works(lab, bob.certificate("clients/laptop"))
+
+
+@pytest.mark.parametrize("claims", [([], ["noon"]), (["noon"], [])])
+def test_a_revocation_applies_if_two_copies_disagree_about_what_it_covers(claims) -> None:
+    fields = ["clients/laptop", "client.pem", "1f", "2030-01-01", ""]
+    fact = {"certificate": fields, "source": "found", "generation": 1}
+    text = "\n".join(json.dumps(fact | {"after": after}) for after in claims)
+    (origin,) = History().load(text.encode(), ADMIN / "ledger.jsonl").origins.values()
+    assert origin.after == set()

@@ -1,6 +1,6 @@
 """Tests of data directories that were used before."""
 
-from pathlib import Path
+from pathlib import Path, PosixPath
 
 import pytest
 
@@ -82,3 +82,14 @@ def test_interrupted_restore_is_not_treated_as_an_empty_member(tmp_path: Path) -
         (directory / UNFINISHED).mkdir(parents=True)
         with pytest.raises(BootstrapError, match=f"the restore of {directory} is incomplete"):
             find_other_log(config)
+
+
+def test_unreadable_bitnami_volume_is_assumed_to_have_data(tmp_path: Path, monkeypatch) -> None:
+    class Private(PosixPath):
+        def stat(self, **_):
+            raise PermissionError  # A file mode would not stop root.
+
+    monkeypatch.setattr(data_dir, "IMAGE_DATA_DIR", tmp_path)
+    monkeypatch.setattr(data_dir, "BITNAMI_DATA_DIR", Private(tmp_path, "bitnami", "data"))
+    with pytest.raises(BootstrapError, match="refusing to start empty"):
+        find_other_log(parse([f"--data-dir={tmp_path}"], {}))

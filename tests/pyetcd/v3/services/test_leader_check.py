@@ -5,6 +5,7 @@ import pytest
 from pyetcd.protocol.messages.election import LeaderRequest
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, PutRequest
 from pyetcd.protocol.v3_errors import NO_LEADER, V3Error
+from pyetcd.server.serving import BEHIND
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 
@@ -89,3 +90,14 @@ def test_pending_renewal_fails_over_after_three_election_timeouts(timeout, fault
     assert stream.ended is None
     cluster.run(0.8 * timeout)
     assert stream.ended is not None
+
+
+def test_member_that_is_behind_rejects_new_streams_without_waiting_for_an_election():
+    cluster = cluster_with_timeout(1)
+    client = Client(cluster, cluster.followers[0])
+    client.member.server.node.read_index = lambda done: None
+    for _ in range(40):
+        if not client.member.server.reasons((BEHIND,)):
+            cluster.run(0.25)
+    with pytest.raises(V3Error, match="no leader"):
+        client.open("Watch.Watch", hasleader="true")

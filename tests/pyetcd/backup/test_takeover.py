@@ -96,6 +96,7 @@ def interrupt(config: Config, step: int, error: BaseException) -> bool:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(400)
 @pytest.mark.parametrize("has_wal_dir", [False, True])
 @pytest.mark.parametrize("error", [Killed(), OSError(errno.ENOSPC, "full")], ids=["kill", "full"])
 def test_takeover_continues_after_a_failure_at_any_step(

@@ -345,6 +345,8 @@ def _revoke(cluster: ClusterFolder, name: str) -> Iterator[str]:
         yield f"All certificates of {cluster.name_of(folder)} are already revoked in the folder."
     step = f"\nTo put that into effect, run `{_apply(cluster)}`, or install the members' folders."
     yield _RELOADED if cluster.is_local else step
+    if cluster.is_local and is_in_git(cluster.admin):
+        yield "If they run from another clone, pull this change there, and run `pyetcd init renew`."
     if folder == cluster.admin:
         yield f"\n{folder} has a new certificate. If the whole folder is lost, that is not enough,"
         yield "because it holds the CA keys: run `pyetcd init rotate`, and change root's password."

@@ -272,8 +272,8 @@ class Draft:
                 self._changes[path] = conflicts.resolve(path, content)
         if names := ", ".join(path.name for path in self._changes):
             self.note(
-                f"Git has left a merge conflict in {names}. The changes of both sides are kept;"
-                " commit the folder after pyetcd apply."
+                f"Git has left a merge conflict in {names}. The changes of both sides are kept"
+                " when pyetcd init or apply changes the folder; commit it after that."
             )
 
 

@@ -1,16 +1,19 @@
 """Adapts a member's settings for `pyetcd start`, which runs it from its folder."""
 
+import logging
 import posixpath
 from collections.abc import MutableMapping
+from dataclasses import replace
 from pathlib import Path, PurePosixPath
 from typing import Final
 
 from pyetcd.base.parsers.urls import address, parse_url_list
-from pyetcd.config import IN_MEMORY, Config, ConfigError, ShowAndExit, parse
+from pyetcd.config import IN_MEMORY, Config, ConfigError, Note, ShowAndExit, parse
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.draft import Draft
-from pyetcd.deployment.layout import HOME, IDENTITY, SETTINGS, is_cluster
+from pyetcd.deployment.layout import HOME, IDENTITY, SETTINGS, admin_folder, is_cluster
 from pyetcd.deployment.overrides import MemberSettings
+from pyetcd.deployment.revocation import describe_outdated
 from pyetcd.deployment.settings import BACKUP_DIR, DEFAULT_BACKUP_DIR
 from pyetcd.http import ListenError, bind
 from raft import DirectoryInUse, StorageConfig, lock_storage
@@ -45,7 +48,8 @@ def prepare(word: str, flags: list[str], environ: MutableMapping[str, str]) -> C
                 f"there is no {path}; specify a member's folder from pyetcd init before any flags,"
                 " as in pyetcd start cluster/node1"
             )
-        installed = settings.values(_read_settings(folder))
+        variables, warnings = _read_folder(folder)
+        installed = settings.values(variables)
         _check_machine(installed.get("ETCD_INITIAL_ADVERTISE_PEER_URLS", ""), path)
         environ.update({name: _relocate(name, text, folder) for name, text in installed.items()})
         config = parse(flags, environ)
@@ -56,7 +60,8 @@ def prepare(word: str, flags: list[str], environ: MutableMapping[str, str]) -> C
         raise ConfigError(str(error)) from None
     except OSError as error:
         raise ConfigError(f"cannot use {error.filename}: {error.strerror}") from None
-    return config
+    notes = [Note(__name__, logging.WARNING, warning) for warning in warnings]
+    return replace(config, notes=(*config.notes, *notes))
 
 
 def is_running(folder: Path) -> bool:
@@ -72,8 +77,8 @@ def is_running(folder: Path) -> bool:
     return False
 
 
-def _read_settings(folder: Path) -> settings.Variables:
-    """Return a member's settings, as of now if its administrator's folder is beside it."""
+def _read_folder(folder: Path) -> tuple[settings.Variables, list[str]]:
+    """Return a member's settings and any warnings, using the administrator's folder beside it."""
     resolved = folder.resolve()
     if is_cluster(resolved.parent):
         draft = Draft(resolved.parent)
@@ -81,8 +86,9 @@ def _read_settings(folder: Path) -> settings.Variables:
             members = MemberSettings(draft, resolved.parent, adopts_edits=False)
             for machine in members.machines:
                 if machine.name == resolved.name:
-                    return members.current(machine)
-    return settings.parse((folder / SETTINGS).read_bytes(), folder / SETTINGS)
+                    admin = admin_folder(resolved.parent)
+                    return members.current(machine), describe_outdated(draft, admin, resolved)
+    return settings.parse((folder / SETTINGS).read_bytes(), folder / SETTINGS), []
 
 
 def _check_machine(peer_urls: str, source: Path) -> None:

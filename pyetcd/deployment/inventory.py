@@ -7,6 +7,7 @@ from pathlib import Path
 from pyetcd.client.client_folder import CERTIFICATE
 from pyetcd.deployment.authority import parse_certificates, serial_of
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.revocation import describe_outdated
 
 
 def certificate_table(cluster: ClusterFolder) -> Iterator[str]:
@@ -28,6 +29,10 @@ def certificate_table(cluster: ClusterFolder) -> Iterator[str]:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         yield "  ".join(map(str.ljust, row, widths)).rstrip()
+    if cluster.is_local:
+        for name, _ in cluster.machines:
+            for warning in describe_outdated(cluster.draft, cluster.admin, cluster.path / name):
+                yield f"\nWarning: {warning}"
     yield from describe_gap(cluster)
 
 

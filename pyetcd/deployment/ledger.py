@@ -64,7 +64,8 @@ class Ledger:
                 record.revoked_at = min(missed)
                 self._draft.note(
                     f"After a merge, the revocation of {record.holder} covers further certificates."
-                    " They work until pyetcd apply has installed the new revocation lists."
+                    " They work until the members get the new revocation lists from pyetcd apply,"
+                    " or if they run with pyetcd start, from any pyetcd init command except list."
                 )
 
     def write(self) -> None:

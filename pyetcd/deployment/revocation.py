@@ -19,6 +19,7 @@ from pyetcd.base.certificates.pem import read_blocks
 from pyetcd.deployment import InitError
 from pyetcd.deployment.authority import KeyPair, serial_of
 from pyetcd.deployment.draft import Draft
+from pyetcd.deployment.layout import CRL, PEER_CRL
 from pyetcd.deployment.rotation import Authority
 
 # When each certificate was revoked, by serial number
@@ -78,6 +79,21 @@ class RevocationList:
             raise InitError(
                 f"{path} is not a valid CRL in PEM or DER format; delete it to get a new one"
             ) from None
+
+
+def describe_outdated(draft: Draft, admin: Path, folder: Path) -> list[str]:
+    """Return a warning if a member's folder lacks revocations, as it does after a `git pull`."""
+    for name in (CRL, PEER_CRL):
+        with suppress(ValueError):  # Whatever uses a list reports that it is damaged.
+            wanted, found = (
+                read_entries(draft.read(path / name) or b"") for path in (admin, folder)
+            )
+            if wanted.keys() - found.keys():
+                return [
+                    f"{folder.name} still accepts revoked certificates, because {folder / name} is"
+                    " outdated; to update it, run pyetcd init renew"
+                ]
+    return []
 
 
 def read_entries(content: bytes) -> Entries:

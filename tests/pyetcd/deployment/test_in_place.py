@@ -1,5 +1,6 @@
 """The settings with which `pyetcd start` runs a member. The service tutorial runs such members."""
 
+import shutil
 import stat
 import subprocess
 import sys
@@ -154,3 +155,22 @@ def test_folder_runs_without_its_administrator_and_ignores_another_one() -> None
     init("a=127.0.0.2", "--dir", "other")
     Path("other/admin").rename(CLUSTER / "admin")
     assert variables_of("cluster/a") == expected
+
+
+@pytest.mark.parametrize("holder", ["app", "b"])
+def test_pulled_revocation_is_reported_until_the_member_has_it(holder: str) -> None:
+    def warnings() -> list[bool]:
+        outputs = (init("list"), str(prepare("cluster/a", [], {}).notes))
+        return ["a still accepts revoked certificates" in output for output in outputs]
+
+    init("a=127.0.0.1", "b=127.0.0.2")
+    init("client", "app")
+    assert warnings() == [False, False]
+    shutil.copytree(CLUSTER / "admin", "other/admin")
+    subprocess.run(["git", "init", "-q", "other/admin"], check=True, timeout=30)
+    assert "pull this change there" in init("revoke", holder, "--dir", "other")
+    for name in ("crl.pem", "peer-crl.pem", "clients.txt", "ledger.jsonl", "state.json"):
+        shutil.copy(f"other/admin/{name}", CLUSTER / "admin")
+    assert warnings() == [True, True]
+    init("renew")
+    assert warnings() == [False, False]

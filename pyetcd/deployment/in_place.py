@@ -79,6 +79,17 @@ def is_running(folder: Path) -> bool:
 
 def _read_folder(folder: Path) -> tuple[settings.Variables, list[str]]:
     """Return a member's settings and any warnings, using the administrator's folder beside it."""
+    warnings = []
+    try:
+        if (current := _read_current(folder)) is not None:
+            return current
+    except (InitError, OSError) as error:
+        # An unfinished edit or merge must not keep a member from restarting.
+        warnings.append(f"using the earlier settings in {folder / SETTINGS}: {error}")
+    return settings.parse((folder / SETTINGS).read_bytes(), folder / SETTINGS), warnings
+
+
+def _read_current(folder: Path) -> tuple[settings.Variables, list[str]] | None:
     resolved = folder.resolve()
     if is_cluster(resolved.parent):
         draft = Draft(resolved.parent)
@@ -88,7 +99,7 @@ def _read_folder(folder: Path) -> tuple[settings.Variables, list[str]]:
                 if machine.name == resolved.name:
                     admin = admin_folder(resolved.parent)
                     return members.current(machine), describe_outdated(draft, admin, resolved)
-    return settings.parse((folder / SETTINGS).read_bytes(), folder / SETTINGS), []
+    return None
 
 
 def _check_machine(peer_urls: str, source: Path) -> None:

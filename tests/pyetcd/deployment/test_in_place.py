@@ -143,8 +143,8 @@ def test_edit_in_the_administrators_folder_applies_at_the_next_start(file: str) 
     assert "ETCD_AUDIT_LOG" not in variables
     assert contents() == before
     append(CLUSTER / "admin" / file, "nonsense\n")
-    with pytest.raises(ConfigError, match=f"{file}, line"):
-        variables_of("cluster/a")
+    assert "ETCD_UI" not in variables_of("cluster/a")
+    assert f"{file}, line" in str(prepare("cluster/a", [], {}).notes[-1])
 
 
 def test_folder_runs_without_its_administrator_and_ignores_another_one() -> None:

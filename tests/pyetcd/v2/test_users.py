@@ -1,5 +1,7 @@
 """Users, roles and permissions equal those of etcd 2.3.8."""
 
+from itertools import combinations, product
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -16,6 +18,7 @@ from pyetcd.v2.commands import (
     UpdateRole,
     UpdateUser,
 )
+from pyetcd.v2.shared_root import LOCKED, SharedRoot, open_only_to_root
 from pyetcd.v2.users import AuthError, BadAuth, User, V2Auth, Written
 from tests.pyetcd.server.applied import captured, change_auth
 
@@ -404,3 +407,62 @@ def test_invalid_snapshot_is_refused_without_showing_hashes(value: object):
 
 def test_repr_does_not_show_password_hashes():
     assert "secret" not in repr(Written(User("a", "secret", None), created=True))
+
+
+@pytest.mark.slow
+def test_access_is_the_union_of_all_patterns_of_all_roles_until_they_are_revoked():
+    patterns, replica = ("", "/a", "/a*", "/a/*", "/b"), V2Auth()
+    requests = [*product(("", "/a", "/ab", "/a/b", "/b"), (False, True), (False, True))]
+
+    def check(reads, writes):
+        replica.install(V2Auth.decode(captured(world.auth)))
+        replica.check()
+        for auth, (key, write, recursive) in product((world.auth, replica), requests):
+            expected = any(
+                key.startswith(pattern[:-1]) if "*" in pattern else key == pattern and not recursive
+                for pattern in filter(None, writes if write else reads)
+            )
+            access = auth.access_of("u")
+            assert access.allows(key.encode(), write=write, recursive=recursive) == expected
+
+    for first, second in product(combinations(patterns, 2), repeat=2):
+        world = World(user("a"), user("u"), role("p", first), role("q"), granting("u", "p", "q"))
+        world.run(UpdateRole("q", second, first, (), ()))
+        check(first + second, first)
+        world.run(UpdateRole("q", (), (), second, first[:1]))
+        check(first, first[1:])
+        world.run(revoking("u", "p", "q"))
+        check((), ())
+
+
+def test_every_change_starts_a_revision_and_reaches_a_member_through_a_snapshot():
+    """Sessions and the guests' permissions are cached until the revision changes."""
+    world, replica = World(CreateUser("root", "hash", None, False)), V2Auth()
+    for command in (
+        *(EnableAuth(), role("a", ("/\udc80",)), CreateUser("u", "hash", None, False)),
+        *(granting("u", "a", "root"), UpdateRole("a", ("/b",), (), (), ()), DeleteRole("a")),
+        *(DeleteUser("u"), DeleteRole("guest"), DisableAuth()),
+    ):
+        world.run(command)
+        assert world.auth.revision > replica.revision, command
+        replica.install(V2Auth.decode(captured(world.auth)))
+        replica.check()
+        assert captured(replica) == captured(world.auth)
+        assert replica.admits_guests == ("guest" in replica.roles)
+        for name, found in replica.users.items():
+            assert found.password_hash == "hash"
+            assert replica.access_of(name).is_root == ("root" in (found.roles or ()))
+
+
+@pytest.mark.parametrize("v3_hash", ["hash", ""])
+def test_api_that_is_open_only_to_root_has_no_guests_and_follows_roots_password(v3_hash):
+    auth = open_only_to_root(v3_hash)
+    assert (auth.enabled, auth.admits_guests) == (True, False)
+    assert auth.password_hash("root") == (v3_hash or LOCKED)
+    assert SharedRoot(auth).follow(v3_hash, "new") == UpdateUser("root", "new", (), ())
+
+
+@pytest.mark.parametrize("roles", ["root", [1], ["a", 1]])
+def test_roles_in_a_snapshot_must_be_a_list_of_names(roles):
+    with pytest.raises(BadAuth):
+        V2Auth.decode([1, False, True, [["u", "hash", roles]], []])

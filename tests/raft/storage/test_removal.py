@@ -67,3 +67,16 @@ def test_failure_to_truncate_still_removes_and_closes_the_file(large, monkeypatc
     assert not large.exists()
     (link,) = opened
     assert not os.path.realpath(link).startswith(str(large.resolve()))
+
+
+def test_descriptor_that_frees_the_pieces_is_writable_and_holds_no_lease(large, monkeypatch):
+    states = set()
+
+    def truncate(descriptor, _):
+        mode = fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE
+        lease = fcntl.fcntl(descriptor, fcntl.F_GETLEASE)
+        states.add((mode, lease))
+
+    monkeypatch.setattr(os, "ftruncate", truncate)
+    DiskFiles().remove(large)
+    assert states == {(os.O_WRONLY, fcntl.F_UNLCK)}

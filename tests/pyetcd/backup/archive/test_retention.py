@@ -1,6 +1,7 @@
 """Which backups are kept, and which history a restore chooses."""
 
 import math
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -256,3 +257,13 @@ def test_each_unreadable_cluster_may_have_raised_the_revision(count: int) -> Non
     damaged = {backup(2 * HOUR, cluster=2 + number).name: "damaged" for number in range(count)}
     branches = Branches(Storage(), Listing([[backup(HOUR)]], damaged))
     assert branches.revisions_after(1, 1, 9) > count * SKIPPED_REVISIONS
+
+
+@pytest.mark.parametrize("limit", range(3))
+def test_backups_from_the_future_are_kept_and_displace_no_others(limit: int) -> None:
+    history = hourly(1)[:5]
+    names = [saved.name for saved in history]
+    for past, skew in product(range(1, 6), (0, 1)):
+        expected = {*names[:past][-limit:], *names[past:]}
+        config = BackupConfig(Path(), HOUR, limit, 0, 0)
+        assert retained(history, config, names[past - 1].time - skew) == (expected, expected)

@@ -4,6 +4,7 @@ import asyncio
 import errno
 import os
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -117,3 +118,16 @@ def test_restore_accepts_the_leftovers_of_a_waiting_member_on_a_mount_point(tmp_
     (tmp_path / "other").touch()
     with pytest.raises(BackupError, match="not empty"):
         require_empty(Target("a", tmp_path))
+
+
+def test_every_file_moves_to_a_private_directory_after_all_earlier_copies(tmp_path: Path) -> None:
+    storage = raft.StorageConfig(tmp_path, tmp_path / "lost/log")
+    for parent, name in product((tmp_path, storage.snapshot_path), ("1", "2", "notes")):
+        (parent / "set-aside" / name).mkdir(parents=True)
+    for name in (names := {"a.snap", "b.snap"}):
+        (storage.snapshot_path / name).touch()
+    assert len(list_copies(storage)) == 6
+    set_aside(storage)
+    copy = raft.StorageConfig(tmp_path / "set-aside/3").snapshot_path
+    assert {*os.listdir(copy)} == names
+    assert [path.stat().st_mode & 0o777 for path in (copy, storage.wal_path)] == [0o700] * 2

@@ -64,6 +64,7 @@ def run(auth: V3Auth, command: Command, now: int = 0) -> None:
         (RevokePermission("q", b"a", b""), errors.ROLE_NOT_FOUND),
         (RevokePermission("r", b"a", b""), errors.PERMISSION_NOT_GRANTED),
         (RevokePermission("r", b"a", b"b"), errors.PERMISSION_NOT_GRANTED),
+        (RevokePermission("r", b"b", b""), errors.PERMISSION_NOT_GRANTED),
         (EnableAuth(), errors.NO_ROOT_USER),
         (AddToken(b"1", "bob", 9), errors.USER_NOT_FOUND),
     ],
@@ -297,3 +298,13 @@ def test_size_counts_every_name_and_key_and_an_overhead_for_each() -> None:
 
     assert size() > 500
     assert size("r" * 101) == size(key=b"a" * 101) == size(end=b"b" * 101) == size() + 100
+
+
+def test_login_is_valid_only_from_the_revision_that_added_its_user_or_restored_the_data() -> None:
+    auth = auth_after(*ROOT, EnableAuth())
+    for change in (lambda: auth.add_user("alice", "h"), lambda: auth.invalidate_tokens(0)):
+        before = auth.revision
+        change()
+        auth.check()
+        assert not auth.accepts_token_of("alice", before)
+        assert auth.accepts_token_of("alice", auth.revision)

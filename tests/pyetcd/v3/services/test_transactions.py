@@ -139,6 +139,7 @@ def test_transaction_is_rejected_if_it_could_change_a_key_twice(client, branch):
     parts = [*PUTS, *DELETIONS, *nested, operation(rpc.TxnRequest([], PUTS[:1], PUTS[:2]))]
     deleting = DELETIONS + nested[3:9] + nested[-2:]
     lists = [*product(parts), *product(parts, parts), *product(deleting, deleting, PUTS)]
+    lists += product(nested[:3], nested[:3], PUTS)
     # The other branch is the one that runs.
     compare = FALSE if branch == "success" else TRUE
     txns = [rpc.TxnRequest([compare], **{branch: [*listed]}) for listed in lists]

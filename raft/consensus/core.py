@@ -212,6 +212,17 @@ class Core:
         """One of "follower", "pre_candidate", "candidate" and "leader"."""
         return self._elections.role_name
 
+    def quiet_ticks(self) -> int:
+        """Return how many of the next ticks will only advance counters, unless an input arrives.
+
+        A program may deliver these late, but must do so before the next input. They add up to less
+        than a heartbeat interval, by which a probe of an idle disk may then be delayed.
+        """
+        role, log = self._elections.role, self.log
+        if self._writing is not None or log.disk_full or log.commit_index < log.last_index:
+            return 0
+        return role.quiet_ticks() if isinstance(role, (Leader, Follower)) else 0
+
     def status(self) -> Status:
         """Return the state of this server for monitoring."""
         role, log = self._elections.role, self.log

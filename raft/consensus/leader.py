@@ -172,6 +172,14 @@ class Leader:
                 self._hand_over_if_stuck()
         return None
 
+    def quiet_ticks(self) -> int:
+        """Return the ticks before the next heartbeat or quorum check; see `Core.quiet_ticks`."""
+        config, transfer = self.state.config, self.leadership_transfer
+        if transfer.transferee or transfer.is_draining or self._lacks_room or self._time.is_paused:
+            return 0
+        next_tick = self._ticks + 1
+        return min(-next_tick % config.heartbeat_ticks, -next_tick % config.election_ticks)
+
     def _tick_time(self) -> None:
         self._time.advance()
         log = self.state.log

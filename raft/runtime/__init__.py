@@ -4,8 +4,8 @@
   so the simulator runs the same code.
 - `node` runs the driver in an asyncio event loop.
 
-A node also uses `batching` and `disk_threads`. Its program can connect it to a transport with
-`peer_events`, and ask `snapshot_policy` when to save a snapshot.
+A node also uses `batching`, `disk_threads` and `ticker`. Its program can connect it to a transport
+with `peer_events`, and ask `snapshot_policy` when to save a snapshot.
 
 This package depends on `raft.consensus`, `raft.storage` and `raft.transport`.
 """

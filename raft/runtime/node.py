@@ -23,6 +23,7 @@ from raft.messages import Envelope
 from raft.runtime.batching import Batcher
 from raft.runtime.disk_threads import DiskThread, Job, OnFailure, StartWorker, ThreadedStorage
 from raft.runtime.driver import CATCH_UP_ENTRIES, Driver, ReadDone
+from raft.runtime.ticker import Ticker
 from raft.storage.disk import DiskStorage
 
 # The initial and maximum backoff after a follower fails to store a snapshot. Backing off avoids
@@ -127,7 +128,7 @@ class Node:
         self._armed = False
         self._batcher = Batcher()
         self._stopped = False
-        self._timer: asyncio.TimerHandle | None = None
+        self._ticker = Ticker(self._driver, config.tick_seconds, self._tick)
         # For each follower that failed to store a snapshot: the retry timer, and the next backoff.
         self._snapshot_waits: dict[int, tuple[asyncio.TimerHandle, float]] = {}
 
@@ -139,8 +140,7 @@ class Node:
         self._storage.start()
         self._pump()
         self._driver.run_soon = lambda step: self._loop.call_soon(self._enter, step)
-        self._next_tick = self._loop.time() + self._tick_seconds
-        self._timer = self._loop.call_at(self._next_tick, self._tick)
+        self._ticker.start()
 
     # ------------------------------------------------------------------------------- requests
 
@@ -153,6 +153,7 @@ class Node:
         if self._stopped:
             raise Stopped("the node is stopped")
         with self._guard:
+            self._ticker.catch_up()
             self.core.propose(data)
         self._batcher.add()
         self._arm()
@@ -162,6 +163,7 @@ class Node:
         if self._stopped:
             raise Stopped("the node is stopped")
         with self._guard:
+            self._ticker.catch_up()
             self.core.propose_config(change)
         self._arm()
 
@@ -199,6 +201,7 @@ class Node:
         if self._stopped:
             raise Stopped("the node is stopped")
         with self._guard:
+            self._ticker.catch_up()
             self.core.transfer_leadership(transferee)
         self._arm()
         deadline = self._loop.time() + timeout_seconds
@@ -215,8 +218,7 @@ class Node:
         The transport must be stopped first.
         """
         self._stopped = True
-        if self._timer is not None:
-            self._timer.cancel()
+        self._ticker.stop()
         await self._storage.stop()
 
     # ----------------------------------------------------------------------- transport events
@@ -230,6 +232,7 @@ class Node:
         if self._stopped:
             return
         try:
+            self._ticker.catch_up()
             self._driver.step(envelopes)
         except Exception as error:
             if isinstance(error, LogLost):
@@ -327,7 +330,9 @@ class Node:
         if self._stopped:
             return
         try:
+            self._ticker.catch_up()
             step()
+            self._ticker.review()
             self._watch_leadership()
         except Exception as error:
             self._fail(error)
@@ -338,13 +343,9 @@ class Node:
             self.leadership = Leadership(core.term, core.leader, core.role)
             self._on_leadership(self.leadership)
 
-    def _tick(self) -> None:
-        # Skip the ticks that were missed while the loop was blocked. Delivering them all at once
-        # would make a follower conclude that its leader has gone silent.
-        now = self._loop.time()
-        if self.core.role == "leader" and now - self._next_tick > self._heartbeat_seconds:
+    def _tick(self, late_seconds: float) -> None:
+        if late_seconds > self._heartbeat_seconds and self.core.role == "leader":
             self.late_heartbeats += len(self.core.configuration.servers) - 1
-        self._next_tick = max(self._next_tick + self._tick_seconds, now + self._tick_seconds / 2)
-        self._timer = self._loop.call_at(self._next_tick, self._tick)
         self._enter(self._driver.tick)
-        self._arm()
+        if not self._armed:
+            self._enter(self._driver.pump)

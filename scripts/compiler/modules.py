@@ -58,6 +58,7 @@ COMPILED = {
         "raft/storage/segment.py",
         "raft/storage/wal.py",
         "raft/runtime/disk_threads.py",
+        "raft/runtime/ticker.py",
         "raft/runtime/node.py",
         "raft/transport/stream.py",
         "raft/transport/channel.py",

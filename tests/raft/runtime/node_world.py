@@ -23,6 +23,7 @@ from raft import (
     StorageConfig,
     bootstrap,
 )
+from raft.runtime.disk_threads import DiskThread, StartWorker
 from tests.raft.storage.crash_files import UnflushedFiles
 from tests.support.polling import until
 from tests.support.virtual_time import no_loose_errors
@@ -137,7 +138,9 @@ class World:
         server_id: int = 1,
         voters: tuple[int, ...] = (1,),
         election_ticks: int = 10,
+        heartbeat_ticks: int = 1,
         max_snapshots: int = 5,
+        start_worker: StartWorker = DiskThread,
     ) -> None:
         self.id = server_id
         self.loop = asyncio.get_running_loop()
@@ -165,7 +168,7 @@ class World:
             )
         self.disk = disk
         self.node = Node(
-            CoreConfig(server_id, election_ticks, heartbeat_ticks=1, tick_seconds=TICK_SECONDS),
+            CoreConfig(server_id, election_ticks, heartbeat_ticks, tick_seconds=TICK_SECONDS),
             self.recovered,
             disk,
             self,
@@ -173,6 +176,7 @@ class World:
             rng=random.Random(server_id),
             on_failure=self.fail,
             on_leadership=self.led,
+            start_worker=start_worker,
         )
 
     # ---- called by the node

@@ -19,6 +19,7 @@ from pyetcd.server.commands import Sync
 from pyetcd.server.interfaces import RaftNode
 from pyetcd.server.requests.proposals import Pending
 from pyetcd.server.requests.waiters import Result
+from raft.transport.timers import aligned_delay
 
 CHECK_SECONDS: Final = 0.25
 # SYNC_LIMIT caps the number of keys per Sync, so that applying one takes only a few milliseconds.
@@ -61,8 +62,9 @@ class Expiry:
         self._sync()
         expiration = self._applier.next_expiration()
         left_seconds = (expiration - self._clock.now()) / 1e9 if expiration is not None else 0
-        # Wait at most CHECK_SECONDS, because a client may set a key that expires sooner.
-        delay = left_seconds if 0 < left_seconds < CHECK_SECONDS else CHECK_SECONDS
+        # Check regularly, because a client may set a key that expires sooner.
+        regular = aligned_delay(self._loop.time(), CHECK_SECONDS)
+        delay = left_seconds if 0 < left_seconds < regular else regular
         self._timer = self._loop.call_later(delay, self._check)
 
     def _sync(self) -> None:

@@ -7,6 +7,7 @@ from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.clocks import SECOND
 from pyetcd.v3.machine.commands import SetClock
 from pyetcd.v3.machine.state import V3State
+from raft.transport.timers import aligned_delay
 
 CHECK_SECONDS: Final = 0.25
 # If the wall clock drifts this far from cluster time, it was adjusted, the machine was suspended,
@@ -33,7 +34,7 @@ class LeaderClock:
 
     def start(self) -> None:
         """Periodically compare the wall clock with cluster time."""
-        self._server.call_later(CHECK_SECONDS, self.start)
+        self._server.call_later(aligned_delay(self._server.loop_time(), CHECK_SECONDS), self.start)
         self.check()
 
     def begin_term(self) -> None:

@@ -25,6 +25,7 @@ from raft.transport.peer import Peer
 from raft.transport.relay import Relay
 from raft.transport.settings import Events, Local, SnapshotFiles, Tuning
 from raft.transport.stream import PeerStream
+from raft.transport.timers import aligned_delay
 from raft.transport.tunnel import Via
 
 log = logging.getLogger(__name__)
@@ -385,9 +386,9 @@ class Transport:
     # ---------------------------------------------------------------------------------- tasks
 
     def _pulse(self) -> None:
-        self._ticker = asyncio.get_running_loop().call_later(
-            self._local.tuning.tick_seconds / PULSES_PER_TICK, self._pulse
-        )
+        loop = asyncio.get_running_loop()
+        delay = aligned_delay(loop.time(), self._local.tuning.tick_seconds / PULSES_PER_TICK)
+        self._ticker = loop.call_later(delay, self._pulse)
         targets = tuple(self._relay_targets())
         relays: dict[int, list[Via]] = {}
         for peer_id, peer in list(self._peers.items()):

@@ -53,6 +53,7 @@ from raft import (
     decode_change,
     encode_change,
 )
+from raft.transport.timers import aligned_delay
 
 log = logging.getLogger(logger_name(__name__))
 
@@ -400,7 +401,8 @@ class Pending:
             reader.answer(None)
 
     def _sweep(self) -> None:
-        self._sweep_timer = self._loop.call_later(SWEEP_SECONDS, self._sweep)
+        delay = aligned_delay(self._loop.time(), SWEEP_SECONDS)
+        self._sweep_timer = self._loop.call_later(delay, self._sweep)
         self.sweeps += 1
         self._sample_due = True
         self._check_leader()

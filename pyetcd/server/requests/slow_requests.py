@@ -17,6 +17,7 @@ from pyetcd.moved import logger_name
 from pyetcd.server.interfaces import RaftNode
 from pyetcd.server.requests.request_ids import RequestIds
 from pyetcd.server.requests.waiters import Done, Proposal, Result, Waiter
+from raft.transport.timers import aligned_delay
 
 log = logging.getLogger(logger_name(__name__))
 
@@ -115,8 +116,8 @@ class SlowRequests:
 
     def _look(self) -> None:
         """Track the requests that have been waiting since the last scan."""
-        self._timer = self._loop.call_later(self._look_seconds, self._look)
         now, since = self._loop.time(), self._looked_at
+        self._timer = self._loop.call_later(aligned_delay(now, self._look_seconds), self._look)
         cause: Cause | None = None
         for waiting in self._waiting:
             for request_id, waiter in waiting.items():

@@ -329,6 +329,8 @@ bench: $(WHEEL)
 	$(INSTALLED) -m scripts.bench.large_lists $(BESIDE)
 	$(INSTALLED) -m scripts.bench.clients $(BESIDE)
 	$(INSTALLED) -m scripts.bench.scaling
+	$(INSTALLED) -m scripts.bench.fleet $(BESIDE)
+	$(INSTALLED) -m scripts.bench.go_requests $(BESIDE)
 
 # Fails if a client library does worse than on etcd; needs root. It continues from the results in
 # build/client-faults. For the options, run `make client-faults ARGS=--help`.

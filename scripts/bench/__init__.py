@@ -1,6 +1,8 @@
 """Benchmarks; see docs/reference/performance.md. Run one as `python -m scripts.bench.NAME`.
 
 failover       how long writes pause after faults, and what client libraries notice of them
+fleet          the CPU time, disk writes and memory that idle services with leases cost
+go_requests    throughput and CPU time per request under etcd's Go client
 clients        the Python client, beside aetcd and python-etcd3
 large_lists    the CPU time and memory of large responses
 fairness       how long a large request delays other clients

@@ -16,9 +16,10 @@ from pathlib import Path
 from statistics import median_low
 from typing import Final
 
-from pyetcd.version import IS_COMPILED, VERSION
+from pyetcd.version import VERSION
 from scripts.bench import distance, kubernetes, large, raft_bench, v2, v3
 from scripts.bench.load import Refused
+from scripts.bench.members import builds
 from scripts.bench.options import (
     etcd_program,
     is_chosen,
@@ -30,7 +31,6 @@ from scripts.bench.options import (
 from scripts.bench.table import Sizes, Workload, table
 from scripts.harness.processes import COMMAND, OTHER_SERVER
 
-CHECKOUT: Final = Path(__file__).resolve().parents[2]
 V2_FLAG: Final = "--enable-v2"
 TABLES: Final = {
     "v3": (*v3.WORKLOADS, distance.WORKLOAD, kubernetes.WORKLOAD, large.WORKLOAD),
@@ -122,15 +122,6 @@ def measure_members(etcd: str | None, text: str, sizes: Sizes, rounds: int) -> N
         for line in table(chosen, servers, sizes, rounds):
             print(line, flush=True)
         print()
-
-
-def builds() -> dict[str, list[str]]:
-    """Return the command of the installed pyetcd; if it is compiled, also that of the sources."""
-    if OTHER_SERVER:
-        return {"pyetcd": COMMAND}
-    if not IS_COMPILED:
-        return {"uncompiled": COMMAND}
-    return {"compiled": COMMAND, "uncompiled": ["env", f"PYTHONPATH={CHECKOUT}", *COMMAND]}
 
 
 def select(workloads: Iterable[Workload], text: str, sizes: Sizes) -> list[Workload]:

@@ -5,14 +5,34 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Final
 from urllib.parse import urlsplit
 
 from pyetcd.client import tls_context
 from pyetcd.testing.certificates import Authority
 from pyetcd.testing.gateway import member_and_leader
+from pyetcd.version import IS_COMPILED
 from scripts.bench.client_libraries import Target
 from scripts.bench.load import Address
-from scripts.harness.processes import START_SECONDS, Cluster, Member, wait_for
+from scripts.harness.processes import (
+    COMMAND,
+    OTHER_SERVER,
+    START_SECONDS,
+    Cluster,
+    Member,
+    wait_for,
+)
+
+CHECKOUT: Final = Path(__file__).resolve().parents[2]
+
+
+def builds() -> dict[str, list[str]]:
+    """Return the command of the installed pyetcd; if it is compiled, also that of the sources."""
+    if OTHER_SERVER:
+        return {"pyetcd": COMMAND}
+    if not IS_COMPILED:
+        return {"uncompiled": COMMAND}
+    return {"compiled": COMMAND, "uncompiled": ["env", f"PYTHONPATH={CHECKOUT}", *COMMAND]}
 
 
 @contextmanager
@@ -86,6 +106,12 @@ def cpu_seconds(cluster: Cluster) -> float:
     texts = [_status(member, "stat") for member in cluster.members]
     ticks = [int(field) for text in texts for field in text.rpartition(")")[2].split()[11:13]]
     return sum(ticks) / os.sysconf("SC_CLK_TCK")
+
+
+def written_bytes(cluster: Cluster) -> int:
+    """Return the bytes that all members have written, in whole folios of the page cache."""
+    counters = [_status(member, "io").split() for member in cluster.members]
+    return sum(int(words[words.index("write_bytes:") + 1]) for words in counters)
 
 
 def memory_bytes(member: Member, field: str = "VmRSS") -> int:

@@ -1,0 +1,39 @@
+"""The benchmarks on etcd's Go client work with real members, and notice lost leases."""
+
+import shutil
+
+import pytest
+
+from pyetcd.client import Client
+from scripts.bench import fleet, go_load, go_requests
+from scripts.bench.members import running_cluster
+from scripts.bench.table import Sizes
+from scripts.harness.processes import COMMAND
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.extended,
+    pytest.mark.skipif(shutil.which("go") is None, reason="needs Go"),
+]
+
+
+def test_fleet_counts_exactly_the_leases_that_are_gone(monkeypatch):
+    monkeypatch.setattr(fleet, "SERVICES_PER_PROCESS", 3)
+    with (
+        go_load.built("fleet") as program,
+        running_cluster(COMMAND) as cluster,
+        fleet.fleet(program, cluster, 5) as count_lost,
+        Client(cluster.members[0].client_url) as client,
+    ):
+        first, *others, last = client.get_prefix("fleet/")
+        assert len(others) == 3
+        client.lease_revoke(first.lease)
+        client.lease_revoke(last.lease)
+        assert count_lost() == 2
+
+
+def test_each_row_of_requests_has_a_rate_and_a_cpu_time():
+    with go_load.built("requests") as program:
+        figures = list(go_requests.measure(program, COMMAND, Sizes()))
+    assert len(figures) == len(go_requests.ROWS)
+    assert all(figure.value and figure.cpu_seconds for figure in figures)

@@ -40,10 +40,14 @@ func main() {
 
 	setup := time.AfterFunc(*ramp+time.Minute, func() { log.Fatal("registration timed out") })
 	var registrations sync.WaitGroup
+	// On a slow machine, unlimited registrations would queue for longer than their leases last.
+	slots := make(chan struct{}, 50)
 	for number := range *services {
 		registrations.Go(func() {
 			time.Sleep(*ramp / time.Duration(*services) * time.Duration(number))
+			slots <- struct{}{}
 			register(must(clientv3.New(config)), number, *ttl)
+			<-slots
 		})
 	}
 	registrations.Wait()

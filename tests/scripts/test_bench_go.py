@@ -25,7 +25,7 @@ def test_fleet_counts_exactly_the_leases_that_are_gone(monkeypatch):
         fleet.fleet(program, cluster, 5) as count_lost,
         Client(cluster.members[0].client_url) as client,
     ):
-        first, *others, last = client.get_prefix("fleet/")
+        first, *others, last = client.get_prefix("fleet/").kvs
         assert len(others) == 3
         client.lease_revoke(first.lease)
         client.lease_revoke(last.lease)

@@ -3,11 +3,13 @@
 import shutil
 import socket
 from collections.abc import Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
 from scripts.harness.processes import wait_for
+from tests.cluster.local_cluster import LocalCluster
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, BrowserContext, Page
@@ -58,6 +60,18 @@ def context(browser: "Browser") -> "Iterator[BrowserContext]":
 def page(context: "BrowserContext") -> "Page":
     """One page."""
     return context.new_page()
+
+
+@pytest.fixture
+def local_cluster(
+    browser: "Browser", tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[LocalCluster]:
+    """The cluster of `make run`."""
+    # Otherwise, a member can only be added in the first seconds after another one is isolated.
+    monkeypatch.setenv("ETCD_STRICT_RECONFIG_CHECK", "false")
+    cluster = LocalCluster(tmp_path)
+    yield cluster
+    cluster.press_ctrl_c()
 
 
 @pytest.fixture

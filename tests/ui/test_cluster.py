@@ -8,7 +8,6 @@ import pytest
 from pyetcd.testing.gateway import call
 from pyetcd.version import VERSION
 from scripts.harness.processes import wait_for
-from tests.cluster.local_cluster import LocalCluster
 
 pytestmark = pytest.mark.slow
 
@@ -32,15 +31,6 @@ DELAY = """
     const now = performance.now.bind(performance);
     performance.now = () => now() + window.delay;
 """
-
-
-@pytest.fixture
-def local_cluster(browser, tmp_path, monkeypatch):
-    # Otherwise, a member can only be added in the first seconds after another one is isolated.
-    monkeypatch.setenv("ETCD_STRICT_RECONFIG_CHECK", "false")
-    cluster = LocalCluster(tmp_path)
-    yield cluster
-    cluster.press_ctrl_c()
 
 
 def test_click_kills_leader_and_shows_election(local_cluster, page):
@@ -67,9 +57,8 @@ def test_partitioned_member_does_not_hide_a_new_member(local_cluster, page, peer
     # Never infra0, to which the page sends its requests
     page.locator("article.follower").last.get_by_role("button", name="Isolate").click()
     page.locator("article", has_text="isolated").wait_for()
-    page.get_by_role("button", name="Add member").click()
-    page.get_by_label("Peer URLs").fill(peer_url)
-    page.get_by_role("dialog").get_by_role("button", name="Add").click()
+    infra0 = f"http://127.0.0.1:{local_cluster.ports[0]}"
+    call(infra0, "cluster/member/add", peerURLs=[peer_url], isLearner=True)
     new = page.get_by_role("heading", name="new member")
     new.wait_for()
     # The old list arrives ten times per second.

@@ -36,6 +36,7 @@ export class Buttons {
   create({ name }) {
     const buttons = Object.entries(COMMANDS).map(([command, [text, title]]) => {
       const button = h("button", { title, onclick: () => this.#send(name, command) }, text);
+      button.classList.toggle("primary", command === "kill" || command === "start");
       button.setAttribute("aria-label", `${text} ${name}`);
       this.#buttons.push({ name, command, button });
       return button;
@@ -64,7 +65,7 @@ export class Buttons {
   #draw() {
     for (const { name, command, button } of this.#buttons) {
       const isRunning = this.stateOf(name) === "running";
-      button.disabled = isRunning === (command === "start");
+      button.hidden = isRunning === (command === "start");
     }
   }
 }

@@ -69,9 +69,8 @@ class Card {
         h("dl", {}, row("Behind", this.#behind), row("Disk", this.#disk), row("Watches", this.#watches)),
         h("details", {}, h("summary", {}, "Details"), h("dl", {}, row("Term", this.#term), row("Log index", this.#log))),
       ),
-      h("div", { className: "row" }, this.#address, this.#changes),
+      h("div", { className: "row" }, this.#address, this.#changes, ...(buttons?.create(member) ?? [])),
       this.#start,
-      ...(buttons?.create(member) ?? []),
     );
   }
 

@@ -24,7 +24,8 @@ export class Folder {
     for (const page of this.pages) {
       const end = at + lengthOf(page);
       if (at > last) return;
-      if (end > first) {
+      // An empty page counts too, or it would never be loaded again.
+      if (end > first || at === first) {
         visit(this, page);
         yield* this.#rowsOf(page, first, last, visit, at);
       }

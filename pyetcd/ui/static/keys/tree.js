@@ -15,14 +15,8 @@ export class Tree {
   // `sections` are the folders at the top: {source, title}. `onOpen(row)` is called for a chosen key or
   // folder.
   constructor(sections, { onOpen, signal }) {
-    Object.assign(this, { sections, onOpen, signal });
-    const rows = sections.map(({ source, title: name }) => {
-      const id = `section ${source.name}`;
-      return { id, key: "", name, source, isFolder: true, isSection: true };
-    });
-    const all = { children: async () => ({ rows, next: "" }) };
-    // A single section needs no heading.
-    this.#root = new Folder(rows.length > 1 ? all : rows[0].source, { key: "", depth: -1 });
+    Object.assign(this, { onOpen, signal });
+    this.setSections(sections);
     const drawing = {
       create: () => h("div", { className: "line", role: "treeitem" }, h("span"), h("small")),
       update: (element, row) => this.#update(element, row),
@@ -36,6 +30,18 @@ export class Tree {
     this.list = new List(this, drawing, { role: "tree", "aria-label": "Keys" });
     this.element = this.list.element;
     this.element.addEventListener("keydown", (event) => this.#onKey(event));
+  }
+
+  // Replaces the folders at the top, which closes all folders.
+  setSections(sections) {
+    this.sections = sections;
+    const rows = sections.map(({ source, title: name }) => {
+      const id = `section ${source.name}`;
+      return { id, key: "", name, source, isFolder: true, isSection: true };
+    });
+    const all = { children: async () => ({ rows, next: "" }) };
+    // A single section needs no heading.
+    this.#root = new Folder(rows.length > 1 ? all : rows[0].source, { key: "", depth: -1 });
   }
 
   // The model interface that List uses

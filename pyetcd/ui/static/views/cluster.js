@@ -54,8 +54,8 @@ export async function show(root, { signal }) {
 
   const draw = () => {
     picture.arrange(live.sorted);
-    // `pyetcd apply` would not know of a member that is added or removed here.
-    root.classList.toggle("fixed-members", verdict.isFromInit ?? true);
+    // Neither `make run` nor `pyetcd apply` would know of a member that is added or removed here.
+    root.classList.toggle("fixed-members", hasButtons || (verdict.isFromInit ?? true));
     root.classList.toggle("alone", live.members.size < 2);
     if (elections.holdsPicture) return;
     picture.drawLinks(verdict.links);

@@ -23,6 +23,8 @@ const V2_PATH = "?v2";
 // The URL path of the overview of all keys
 const ALL_PATH = "?all";
 const ALL = { source: v3, key: "", isFolder: true };
+const V3_SECTION = { source: v3, title: "v3 keys" };
+const V2_SECTION = { source: v2, title: "v2 keys" };
 
 const ABOUT_KEYS = "Choose a key to see its value and its history, or a folder to see its size.";
 const ABOUT_EMPTY = "There are no keys yet.";
@@ -48,23 +50,40 @@ export async function show(root, { path: whole, signal }) {
   const cards = h("div", { className: "split" }, finder.element, detail);
   root.append(h("header", {}, h("h1", {}, "Keys"), newKey), staleBanner(signal), cards);
 
-  const sections = [{ source: v3, title: "v3 keys" }];
-  const [hasV2] = await Promise.all([hasV2Keys(signal), readCaller(signal).catch(ignoreApiError)]);
-  if (hasV2) sections.push({ source: v2, title: "v2 keys" });
-  const tree = new Tree(sections, { onOpen: open, signal });
+  let [hasV2] = await Promise.all([hasV2Keys(signal), readCaller(signal).catch(ignoreApiError)]);
+  const tree = new Tree(hasV2 ? [V3_SECTION, V2_SECTION] : [V3_SECTION], { onOpen: open, signal });
   finder.showTree(tree);
-  const read = () => (document.hidden ? null : tree.refresh());
-  const refresh = follow(finder.element, { read, draw: () => {}, seconds: 1, signal });
   let leave = new AbortController();
   // What the detail card shows
   let shown;
+  // Adapts the help in the detail card to whether there are keys.
+  let updateHelp = () => {};
+  const refresh = follow(finder.element, { read, draw: () => updateHelp(), seconds: 1, signal });
+
+  async function read() {
+    if (!document.hidden) {
+      await tree.refresh();
+      // Don't ask again after an error, because each denial is recorded in the audit log.
+      if (hasV2 === false) await lookForV2Keys();
+    }
+    return tree.length;
+  }
+
+  async function lookForV2Keys() {
+    hasV2 = await hasV2Keys(signal);
+    if (!hasV2) return;
+    tree.setSections([V3_SECTION, V2_SECTION]);
+    showAccess(shown);
+    await tree.reveal(v2, "");
+    await tree.reveal(shown.source, shown.key);
+  }
 
   // Hides the controls whose requests the member would refuse. The v2 API has users of its own.
   function showAccess(row) {
     shown = row;
     const isReadOnly = ({ source, key, isFolder }) =>
       source === v3 && !(isFolder ? caller.mayWriteSomeOf(key) : caller.mayWrite(key));
-    newKey.hidden = sections.length === 1 && isReadOnly(ALL);
+    newKey.hidden = !hasV2 && isReadOnly(ALL);
     finder.element.classList.toggle("readonly", isReadOnly(ALL));
     detail.classList.toggle("readonly", isReadOnly(row));
     detail.classList.toggle("partly-readable", row.source === v3 && !caller.mayRead(row.key, row.isFolder));
@@ -129,7 +148,6 @@ export async function show(root, { path: whole, signal }) {
 
   function showHelp() {
     showAccess(ALL);
-    const isEmpty = !tree.length;
     const aboutEmpty = caller.seesAllKeys ? ABOUT_EMPTY : ABOUT_HIDDEN;
     const button = changeButton("Write the first key", addKey);
     const imported = h("div", { className: "content" });
@@ -139,12 +157,15 @@ export async function show(root, { path: whole, signal }) {
     const onclick = () => attempt(problem, exportAll, signal);
     const save = h("button", { className: "reads-all", onclick }, "Export all keys");
     const usage = h("button", { onclick: () => open(ALL) }, "Show sizes");
-    detail.replaceChildren(
-      h("p", { className: "muted" }, isEmpty ? aboutEmpty : ABOUT_KEYS),
-      h("div", { className: "row" }, ...(isEmpty ? [button, load] : [load, save, usage])),
-      problem,
-      imported,
-    );
+    const about = h("p", { className: "muted" });
+    updateHelp = () => {
+      const isEmpty = !tree.length;
+      about.textContent = isEmpty ? aboutEmpty : ABOUT_KEYS;
+      button.hidden = !isEmpty;
+      save.hidden = usage.hidden = isEmpty;
+    };
+    updateHelp();
+    detail.replaceChildren(about, h("div", { className: "row" }, button, load, save, usage), problem, imported);
   }
 
   // Closes the view of the previous key, and returns the signal for the next one.
@@ -171,12 +192,13 @@ export async function show(root, { path: whole, signal }) {
   }
 }
 
+// Returns null if the v2 keys cannot be read.
 async function hasV2Keys(signal) {
   try {
     return (await v2.children("", "", "", signal)).rows.length > 0;
   } catch (error) {
     // The member may be running with --enable-v2=false, or v2 may require its own login.
     ignoreApiError(error);
-    return false;
+    return null;
   }
 }

@@ -4,10 +4,11 @@ All candidates for NAME queue in the order in which they created their keys unde
 looks only at older keys, so once it has admitted a candidate, no later one can displace it.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from pyetcd.client.v3.wire import Get, KeyValue, TxnResult, counted, end_of
+from pyetcd.client.v3.wire import Get, KeyValue, Listing, counted, end_of
 
 _READER: Final = "read-"
 
@@ -41,12 +42,12 @@ class Admission:
             for start, end in ranges
         ]
 
-    def blockers(self, result: TxnResult) -> list[KeyValue]:
-        """Return no keys if the candidate is admitted, given the result of `reads`.
+    def blockers(self, listings: Iterable[Listing]) -> list[KeyValue]:
+        """Return no keys if the candidate is admitted, given the results of `reads`.
 
         Otherwise, it cannot be admitted until one of the returned keys is deleted.
         """
-        older = [kv for listing in result.listings for kv in listing.kvs]
+        older = [kv for listing in listings for kv in listing.kvs]
         older.sort(key=lambda kv: kv.create_revision)
         return older[-self.limit :] if len(older) >= self.limit else []
 

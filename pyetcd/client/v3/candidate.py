@@ -44,6 +44,7 @@ class Candidate:
         lease: Lease,
         *,
         owns_lease: bool,
+        reads_owner: bool = False,
     ) -> None:
         """Prepare a candidate. If `owns_lease` is true, `leave` also revokes the lease."""
         self._gateway = gateway
@@ -57,6 +58,9 @@ class Candidate:
         self.token = 0
         self.tenure = Tenure()
         self.is_admitted = False
+        # With `reads_owner`, the oldest key at the last read of the queue
+        self.owner: KeyValue | None = None
+        self._reads_owner = reads_owner
         self._creation: asyncio.Task[None] | None = None
         # The keys that were in the way at the last read of the queue, and that read's revision
         self._blockers: list[KeyValue] = []
@@ -140,10 +144,15 @@ class Candidate:
         # Read the others in the transaction that checks our key, because our place in the queue is
         # only valid while the key exists.
         reads = self._admission.reads(self._name, self.token)
+        if self._reads_owner:
+            reads.append(Get(f"{self._name}/", prefix=True, limit=1, sort_by="create_revision"))
         result = await execute(self._gateway, Txn([created_at(self.key, self.token)], reads))
         if not result.succeeded or not self._lease.is_held:
             raise LeaseLost(self._lease.id)
-        self._blockers, self._revision = self._admission.blockers(result), result.revision
+        listings = [*result.listings]
+        if self._reads_owner:
+            self.owner = listings.pop().kvs[0]
+        self._blockers, self._revision = self._admission.blockers(listings), result.revision
         self.is_admitted = not self._blockers
 
     async def _check(self, *conditions: Compare) -> TxnResult:

@@ -5,17 +5,21 @@ free may take longer, since they may have to fail over, but only while the clust
 """
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final
 
+from pyetcd.client.errors import with_hint
 from pyetcd.client.v3.leader_probe import LeaderProbe
 from pyetcd.client.v3.tenure import running
+from pyetcd.client.v3.wire import KeyValue
 
 # How long a request may take before all endpoints are asked, and the pause before each repeat
 _PATIENCE_SECONDS: Final = 0.25
 # How long they get to respond, which must allow for a few new connections through a balancer
 _PROBE_SECONDS: Final = 2.0
+# How much of the owner's value an error shows
+_OWNER_BYTES: Final = 100
 
 
 class NoResponse(TimeoutError):
@@ -57,17 +61,24 @@ class Deadline:
             raise NoResponse(f"{self._failure}; no member responded in time") from None
 
     @asynccontextmanager
-    async def waiting(self) -> AsyncIterator[None]:
+    async def waiting(self, owner: Callable[[], KeyValue | None]) -> AsyncIterator[None]:
         """Limit the wait for a lock that is taken. Raises TimeoutError."""
-        owner = f"the value of the oldest key below {self._name}/ names the owner"
-        error = TimeoutError(f"{self._failure}; {owner}")
         if self.is_single_try:
-            raise error
+            raise self._taken_by(owner())
         try:
             async with asyncio.timeout_at(self._ends_at):
                 yield
         except TimeoutError:
-            raise error from None
+            raise self._taken_by(owner()) from None
+
+    def _taken_by(self, owner: KeyValue | None) -> TimeoutError:
+        # Programs may compare the first line.
+        text = f"{self._failure}; the value of the oldest key below {self._name}/ names the owner"
+        if owner is not None:
+            # etcd's own clients leave the value empty.
+            name = owner.value[:_OWNER_BYTES].decode(errors="replace") or owner.key
+            text = with_hint(text, f"last known owner: {name!r}")
+        return TimeoutError(text)
 
     async def _expire_if_silent(self, limit: asyncio.Timeout, ends_at: float) -> None:
         """Make `limit` expire once the deadline has passed and the cluster does not work."""

@@ -82,7 +82,14 @@ async def acquire(
                 raise
             # A balancer's single address fails over only with the next request.
             used = await _lease_for(gateway, lease, ttl_seconds)
-    candidate = Candidate(gateway, name, admission, used, owns_lease=lease is None)
+    candidate = Candidate(
+        gateway,
+        name,
+        admission,
+        used,
+        owns_lease=lease is None,
+        reads_owner=wait_seconds is not None,
+    )
     with nullcontext() if used is lease else kept_alive(used):
         tenure = candidate.tenure
         try:
@@ -90,7 +97,7 @@ async def acquire(
                 async with deadline.responding():
                     await candidate.join(value, retries=not deadline.is_single_try)
                 if not candidate.is_admitted:
-                    async with deadline.waiting():
+                    async with deadline.waiting(lambda: candidate.owner):
                         await candidate.wait()
                 with running(candidate.guard()):
                     yield Lock(candidate.key, candidate.token, used, _tenure=tenure)

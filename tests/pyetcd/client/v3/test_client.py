@@ -219,6 +219,23 @@ async def test_registered_key_is_recreated_after_its_lease_is_lost(client: Async
 
 
 @pytest.mark.asyncio
+@pytest.mark.parametrize("seconds", [0, 0.01])
+@pytest.mark.parametrize(
+    ("value", "shown"),
+    [("web1:7", "web1:7"), ("", "l/z"), ("a\nb", "a\\nb"), ("x" * 200, "x" * 100)],
+)
+async def test_lock_timeout_names_the_owner_and_not_a_waiter(
+    client: AsyncClient, seconds: float, value: str, shown: str
+) -> None:
+    await client.put("l/z", value)
+    await client.put("l/a", "waiter")
+    with pytest.raises(TimeoutError) as raised:
+        async with client.lock("l", wait_seconds=seconds):
+            raise AssertionError("two owners")
+    assert str(raised.value).splitlines()[1:] == [f"last known owner: '{shown}'"]
+
+
+@pytest.mark.asyncio
 async def test_lock_that_times_out_leaves_no_key(client: AsyncClient) -> None:
     async with client.lock("l") as owner:
         for seconds in (0.1, 0):

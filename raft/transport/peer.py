@@ -9,7 +9,7 @@ import logging
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import cast
+from typing import Final, cast
 
 from raft.codec import OLDEST_VERSION
 from raft.errors import PeerRejected, RaftError, show_id
@@ -26,6 +26,9 @@ from raft.transport.stream import PeerStream
 from raft.transport.tunnel import Via, dial_through
 
 log = logging.getLogger(__name__)
+
+# For this long, a peer that has not opened its port yet is no reason for a warning.
+_STARTUP_SECONDS: Final = 10.0
 
 
 class Peer:
@@ -71,6 +74,8 @@ class Peer:
         self._snapshot_tunnel: tuple[int, Connection] | None = None
         self._failures = 0
         self._last_failure = ""
+        self._last_level = logging.NOTSET
+        self._startup_ends_at = 0.0
         # The URLs that closed the connection without a response in the latest round of attempts.
         self._unanswered: set[str] = set()
 
@@ -224,6 +229,7 @@ class Peer:
         that were disconnected at the same time would otherwise redial in lockstep.
         """
         tuning = self._local.tuning
+        self._startup_ends_at = asyncio.get_running_loop().time() + _STARTUP_SECONDS
         while True:
             self._wake.clear()
             stream = await self._try_urls()
@@ -270,14 +276,22 @@ class Peer:
                 self._last_failure = ""
                 return self.route.add_direct(connection, url).stream
         text = "; ".join(failures[peer_url] for peer_url in urls if peer_url in failures)
-        if text and text != self._last_failure:
-            self._last_failure = text
+        level = logging.INFO if self._may_be_starting(failures.values()) else logging.WARNING
+        if text and (text, level) != (self._last_failure, self._last_level):
+            self._last_failure, self._last_level = text, level
             kind = "direct connection" if self.route.via else "connection"
             for peer_url in urls:
                 credentials = peer_url.partition("//")[2].rpartition("@")[0]
                 text = text.replace(f"//{credentials}@", "//")
-            log.warning("no %s with %s: %s", kind, show_id(self.peer_id), text)
+            log.log(level, "no %s with %s: %s", kind, show_id(self.peer_id), text)
         return None
+
+    def _may_be_starting(self, failures: Iterable[str]) -> bool:
+        return (
+            not self._working_url
+            and asyncio.get_running_loop().time() < self._startup_ends_at
+            and all(failure.endswith("connection refused") for failure in failures)
+        )
 
     async def _connect(self, url: str, failures: dict[str, str]) -> tuple[str, Connection]:
         local = self._local

@@ -70,6 +70,7 @@ def test_log_lines_about_lost_members_are_documented(tmp_path: Path) -> None:
             "a line with both members",
         )
         wait_for(lambda: "peer handshake timed out" in alone.log, 60, "the step that hangs")
+        check(cluster, "connection refused")
         alone.kill()
         alone.start()
         wait_for(lambda: "does not serve clients yet" in alone.log, 30, "the reason after a start")

@@ -71,6 +71,8 @@ def test_service_passes_its_tests_and_survives_the_documented_failures(
     monkeypatch.setenv("PYTEST_PLUGINS", "pyetcd.pytest_plugin,pytest_asyncio.plugin")
     page = SERVICE_TUTORIAL.partition("\n## Try it\n")[2]
     page = re.sub(r"^```python\n.*?^```\n", "", page, flags=re.MULTILINE | re.DOTALL)
+    # On a busy machine, the report can warn about a slow disk.
+    page = page.replace("HEALTHY: All", "…: All")
     # Unlike a person, the test can type the next command before these have taken effect.
     for command, effect in {
         "kill -9 $node1": "pyetcdctl health | grep '^WARNING: 2 of 3'",

@@ -20,6 +20,8 @@ _EXIT_CODES: Final = {"healthy": 0, "warning": 1, "critical": 2}
 _UNKNOWN: Final = 3
 _POLL_SECONDS: Final = 0.3
 _WAIT_SECONDS: Final = 300.0
+# For this long, `--wait` gives no reasons, because those of a normal start read like an outage.
+_QUIET_SECONDS: Final = 30.0
 # The warnings which mean that the cluster cannot count on a member. `--wait` ignores the others,
 # because some of them, such as mixed_versions, last throughout a rolling restart.
 _UNAVAILABLE: Final = frozenset(
@@ -64,7 +66,8 @@ def _wait(settings: Settings, timeout_seconds: float) -> dict[str, Any]:
     """Return the first verdict without obstacles, or the last one. Prints progress to stderr."""
     # The report is public. With a user name, every poll would prompt for the password.
     settings = replace(settings, user="")
-    deadline = time.monotonic() + (timeout_seconds or float("inf"))
+    started = time.monotonic()
+    deadline = started + (timeout_seconds or float("inf"))
     printed: list[str] = []
     while time.monotonic() < deadline:
         try:
@@ -77,6 +80,8 @@ def _wait(settings: Settings, timeout_seconds: float) -> dict[str, Any]:
         else:
             if not (reasons := _obstacles(verdict)):
                 return verdict
+        if time.monotonic() - started < _QUIET_SECONDS:
+            reasons = ["not all members are ready yet"]
         for reason in reasons:
             if reason not in printed:
                 click.echo(f"waiting: {reason}", err=True)

@@ -38,6 +38,21 @@ async def test_idle_connection_is_kept_and_a_silent_one_is_closed_each_time() ->
 
 
 @virtual
+async def test_peer_that_has_not_started_causes_a_warning_only_after_a_while(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    caplog.set_level("INFO", "raft")
+    a, b, _ = pair()
+    async with cluster(a, b, connect=False):
+        await b.transport.stop()
+        a.add(b)
+        for seconds, levels in ((9, ["INFO"]), (60, ["INFO", "WARNING"])):
+            await asyncio.sleep(seconds)
+            failures = [record for record in caplog.records if "no connection" in record.message]
+            assert [record.levelname for record in failures] == levels
+
+
+@virtual
 async def test_each_outage_is_logged_and_starts_with_a_short_backoff(
     caplog: pytest.LogCaptureFixture,
 ) -> None:

@@ -55,10 +55,21 @@ def warning(check: str) -> dict[str, Any]:
     return AT_RISK | {"issues": [{"check": check, "text": f"about {check}"}]}
 
 
+async def test_short_wait_prints_one_line(
+    server: FakeMember, ctl: Ctl, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(health, "_POLL_SECONDS", 0)
+    for verdict in (warning("member_down"), warning("not_ready"), HEALTHY):
+        server.tell(verdict)
+    outcome = await ctl("health", "--wait", "-w", "json")
+    assert (outcome.code, outcome.err) == (0, "waiting: not all members are ready yet\n")
+
+
 async def test_wait_ends_once_all_members_are_up_despite_other_warnings(
     server: FakeMember, ctl: Ctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(health, "_POLL_SECONDS", 0)
+    monkeypatch.setattr(health, "_QUIET_SECONDS", 0)
     server.always("GET", "/members", [])
     down, upgrading = warning("member_down"), warning("mixed_versions")
     verdicts = ("starting", ISOLATED | {"summary": "no quorum"}, down, down, upgrading)
@@ -88,6 +99,7 @@ async def test_wait_without_a_limit_lasts_while_a_member_is_unreliable(
     server: FakeMember, ctl: Ctl, monkeypatch: pytest.MonkeyPatch, check: str
 ) -> None:
     monkeypatch.setattr(health, "_POLL_SECONDS", 0)
+    monkeypatch.setattr(health, "_QUIET_SECONDS", 0)
     server.tell(warning(check))
     server.tell(HEALTHY)
     outcome = await ctl("health", "--wait", "--wait-timeout=0s", "-w", "json")
@@ -98,6 +110,7 @@ async def test_wait_names_an_unreachable_endpoint_and_needs_no_password(
     server: FakeMember, ctl: Ctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(health, "_POLL_SECONDS", 0)
+    monkeypatch.setattr(health, "_QUIET_SECONDS", 0)
     monkeypatch.setattr(settings, "ask_password", pytest.fail)
     server.fail("close")
     server.tell(HEALTHY)

@@ -46,9 +46,9 @@ Clients can connect to any member:
 {members}
 
 Try this in another terminal:
-  {ctl} --endpoints={first_url} put message hello
+  {ctl} --endpoints={endpoints} put message hello
   make kill MEMBER={first}
-  {ctl} --endpoints={second_url} get message
+  {ctl} --endpoints={endpoints} get message
   make start MEMBER={first}
 
 Press Ctrl-C to stop the cluster."""
@@ -94,14 +94,12 @@ class LocalCluster:
 
     def summary(self) -> str:
         urls = {name: self.client_url(name) for name in self.running()}
-        first, second, *_ = [*urls] * 2
         text = SUMMARY.format(
             page_url=f"http://127.0.0.1:{self.page_port}/",
             members="\n".join(f"  {name}  {url}" for name, url in urls.items()),
             ctl=CTL,
-            first=first,
-            first_url=urls[first],
-            second_url=urls[second],
+            first=next(iter(urls)),
+            endpoints=",".join(url.removeprefix("http://") for url in urls.values()),
         )
         return text if len(urls) == len(NAMES) else f"{START_OVER}\n{text}"
 

@@ -119,6 +119,8 @@ class Endpoints:
         self.authorization = ""
         # Advice to add to the errors that TLS settings might have prevented
         self.tls_hint = ""
+        # Advice to add if every endpoint refuses the connection
+        self.refused_hint = ""
         # Whether requests raise Closed, instead of opening new connections after `close`
         self.is_closed = False
         self._tls = tls or None  # Callers may pass False, as in `uses_tls and tls_context()`.
@@ -264,8 +266,12 @@ class Endpoints:
             raise self._unavailable(none.attempt) from none
 
     def _unavailable(self, *attempts: Attempt, maybe_done: bool = False) -> Unavailable:
-        needs_tls = any(suggests_tls(attempt.reason) for attempt in attempts)
-        return Unavailable(attempts, maybe_done=maybe_done, hint=self.tls_hint if needs_tls else "")
+        hint = ""
+        if any(suggests_tls(attempt.reason) for attempt in attempts):
+            hint = self.tls_hint
+        elif all("connection refused" in attempt.reason for attempt in attempts):
+            hint = self.refused_hint
+        return Unavailable(attempts, maybe_done=maybe_done, hint=hint)
 
     @property
     def preferred(self) -> str:

@@ -54,6 +54,16 @@ class Settings(ConnectionSettings):
     max_request_bytes: int = 0
     max_recv_bytes: int = 0
 
+    @property
+    def refused_hint(self) -> str:
+        """The advice for a refused connection, or "" if the user has chosen the endpoints."""
+        if self.endpoints or self.discovery_srv:
+            return ""
+        return (
+            "no member is listening on the default endpoint; start one with `pyetcd`, or list"
+            " other members with --endpoints or ETCDCTL_ENDPOINTS"
+        )
+
     def find_user(self) -> tuple[str, str]:
         """Return the user name and password, prompting for the password if it is missing."""
         return self.given_user if self.has_password else (self.user, ask_password("Password: "))

@@ -124,6 +124,7 @@ def _connect(
     except (BadSetting, NoEndpoints) as error:
         raise refuse(str(error)) from error
     client._endpoints.tls_hint = settings.tls_hint
+    client._endpoints.refused_hint = settings.refused_hint
     return client
 
 

@@ -86,6 +86,8 @@ class ClusterClient:
         except (BadSetting, NoEndpoints) as error:
             raise bad_arguments(str(error)) from error
         settings.apply_to(self.endpoints)
+        if urls == [*DEFAULT_ENDPOINTS]:
+            self.endpoints.refused_hint = settings.refused_hint
         self.gateway = GatewayClient(self.endpoints)
         self.has_loop = transport is None
         self._connects_until = time.monotonic() + settings.dial_timeout

@@ -84,6 +84,19 @@ async def test_unreachable_cluster_is_reported_with_reasons(server: FakeMember, 
     assert (outcome.code, outcome.err) == (1, in_one_line)
 
 
+@pytest.mark.parametrize(("api", "command"), [("2", "get a"), ("3", "get a"), ("3", "health")])
+async def test_only_a_refused_default_endpoint_gets_advice(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, api: str, command: str
+) -> None:
+    monkeypatch.setenv("ETCDCTL_API", api)
+    monkeypatch.setattr(f"pyetcd.ctl.v{api}.connection.DEFAULT_ENDPOINTS", (DOWN,))
+    for flags in ([], [f"--endpoints={DOWN}"]):
+        assert await asyncio.to_thread(run, ["--dial-timeout=100ms", *flags, *command.split()])
+        error = capsys.readouterr().err
+        assert REFUSED in error
+        assert ("list other members with --endpoints" in error) == (not flags)
+
+
 async def test_cluster_without_advertised_urls_gets_a_hint(server: FakeMember, ctl: Ctl) -> None:
     server.tell({"members": [member("1")]})
     outcome = await ctl("--endpoints", server.url, "get", "a")

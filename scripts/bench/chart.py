@@ -1,4 +1,4 @@
-"""Draws the README's throughput chart from the v3 table in docs/reference/performance.md."""
+"""Draws the throughput chart from the v3 table in docs/reference/performance.md."""
 
 from pathlib import Path
 from typing import Final

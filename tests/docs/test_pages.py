@@ -9,7 +9,7 @@ import pytest
 from pyetcd.testing import Server
 from pyetcd.version import VERSION
 from scripts.harness.page import Reader, blocks, manual_page
-from tests.docs.manual import README, ROOT
+from tests.docs.manual import README, ROOT, shell
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -18,17 +18,22 @@ pytestmark = pytest.mark.timeout(240)
 def test_readme_commands_print_the_documented_output(reader: Reader) -> None:
     # Without make, because it could install into the checkout's environment.
     script = f"{sys.executable} {ROOT / 'scripts' / 'local_cluster.py'}"
-    page, members = README.partition("## Quick start")[2].split("## Start three members")
-    page = page.replace("\nmake run\n", f"\n{script}\n").replace(". .venv/bin/activate\n", "")
+    page, members = README.partition("## Use it from Python")[2].split("## Start three members")
+    reader.read(shell(f"# In terminal 1:\n{script}"))
+    reader.read("```text\n# Output in terminal 1:\nThe cluster is ready…\n```\n")
+    # The alias is not installed here.
+    page = page.replace("\nimport etcd3\n", "\nfrom pyetcd.client import etcd3\n")
+    page = page.replace(". .venv/bin/activate\n", "")
     page = re.sub(r"\nmake (kill|start) MEMBER=", rf"\n{script} \1 ", page)
-    reader.read(page)
+    reader.read(page, alone=True)
+    reader.read(shell("unset ETCDCTL_ENDPOINTS"))
     reader.read(f"Press Ctrl-C in terminal 1\n{members}")
     reader.read("```sh\nkill $(jobs -p); wait\n```\n")
 
 
 def test_readme_example_test_passes(etcd: Server) -> None:
     names: dict[str, Callable[[Server], None]] = {}
-    exec(next(block.text for block in blocks(README) if block.language == "python"), names)
+    exec(next(block.text for block in blocks(README) if "def test_" in block.text), names)
     names["test_session_expires"](etcd)
 
 

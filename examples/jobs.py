@@ -25,7 +25,7 @@ class Jobs:
     def __init__(self) -> None:
         # The jobs with the time until which a worker has them; 0 for free ones.
         self.jobs: dict[str, float] = {}
-        # The results of the last hour by token, each with its cluster time.
+        # The results of the last five minutes by token, each with its cluster time.
         self.results: dict[str, tuple[float, str | None]] = {}
 
     def check_command(self, command: bytes) -> None:
@@ -38,7 +38,7 @@ class Jobs:
         if token not in self.results:
             self.results[token] = (context.seconds, self.change(action, job, context.seconds))
             # The oldest results come first.
-            while next(iter(self.results.values()))[0] < context.seconds - 3600:
+            while next(iter(self.results.values()))[0] < context.seconds - 300:
                 del self.results[next(iter(self.results))]
         return self.results[token][1]
 
@@ -64,11 +64,12 @@ class Jobs:
 async def call(server: raft.Server[str | None], action: str, job: str = "") -> str | None:
     """Apply an action exactly once, even if a response is lost."""
     command = json.dumps([secrets.token_hex(8), action, job]).encode()
-    while True:
-        try:
-            return await server.propose(command)
-        except (raft.OutcomeUnknown, raft.ProposalDropped):
-            await asyncio.sleep(0.1)
+    async with asyncio.timeout(120):
+        while True:
+            try:
+                return await server.propose(command)
+            except (raft.OutcomeUnknown, raft.ProposalDropped):
+                await asyncio.sleep(0.1)
 
 
 async def main(server_id: int, directory: Path, ports: list[str]) -> None:
@@ -80,6 +81,8 @@ async def main(server_id: int, directory: Path, ports: list[str]) -> None:
                 print(await call(server, action, job), flush=True)
             except raft.RaftError as error:
                 print("nothing was changed:", error, flush=True)
+            except TimeoutError:
+                print("timed out; the action may have been applied", flush=True)
 
 
 if __name__ == "__main__":

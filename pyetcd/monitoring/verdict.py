@@ -23,8 +23,6 @@ CRITICAL: Final = "critical"
 _QUOTA_SHARE: Final = 0.8
 _CERTIFICATE_SECONDS: Final = 14 * 86400
 _FIRST_BACKUP_SECONDS: Final = 600
-# How long a member that has just started may take to save the first backup of a new cluster
-_MISSING_BACKUP_SECONDS: Final = 60
 # The fraction of the memory limit at which to warn, shortly before `MemoryGuard` intervenes
 _MEMORY_SHARE: Final = 0.7
 _SLOW_DISK_SECONDS: Final = 0.1
@@ -414,9 +412,7 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
     if report.backup_interval and is_overdue(report.backup_time, 2 * report.backup_interval):
         text = f"{name} has saved no backup {since(report.backup_time)}."
         yield Issue(WARNING, "backup", text, remedy)
-    elif report.is_backup_missing and (
-        report.backup_time or report.uptime > _MISSING_BACKUP_SECONDS
-    ):
+    elif report.is_backup_missing:
         text = f"The --backup-dir of {name} has no backup of this cluster yet."
         yield Issue(WARNING, "backup", text, "Wait for the member to save one, or check its log.")
     elif report.changes_interval:

@@ -20,8 +20,9 @@ _EXIT_CODES: Final = {"healthy": 0, "warning": 1, "critical": 2}
 _UNKNOWN: Final = 3
 _POLL_SECONDS: Final = 0.3
 _WAIT_SECONDS: Final = 300.0
-# For this long, `--wait` gives no reasons, because those of a normal start read like an outage.
-_QUIET_SECONDS: Final = 30.0
+# How long a normal start may take. Meanwhile, `--wait` also waits for the first backups, and gives
+# no reasons, because they would read like an outage.
+_STARTUP_SECONDS: Final = 30.0
 # The warnings which mean that the cluster cannot count on a member. `--wait` ignores the others,
 # because some of them, such as mixed_versions, last throughout a rolling restart.
 _UNAVAILABLE: Final = frozenset(
@@ -70,6 +71,7 @@ def _wait(settings: Settings, timeout_seconds: float) -> dict[str, Any]:
     deadline = started + (timeout_seconds or float("inf"))
     printed: list[str] = []
     while time.monotonic() < deadline:
+        is_starting = time.monotonic() - started < _STARTUP_SECONDS
         try:
             verdict = _best_verdict(settings)
         except Failed as error:
@@ -78,9 +80,10 @@ def _wait(settings: Settings, timeout_seconds: float) -> dict[str, Any]:
             # Keep only each endpoint's own error, without the client's introduction.
             reasons = [line.rpartition("error #0: ")[2] for line in error.text.splitlines()[1:]]
         else:
-            if not (reasons := _obstacles(verdict)):
+            reasons = _obstacles(verdict)
+            if not reasons and not (is_starting and _lacks_first_backup(verdict)):
                 return verdict
-        if time.monotonic() - started < _QUIET_SECONDS:
+        if is_starting:
             reasons = ["not all members are ready yet"]
         for reason in reasons:
             if reason not in printed:
@@ -95,6 +98,11 @@ def _obstacles(verdict: dict[str, Any]) -> list[str]:
     if verdict["status"] not in ("healthy", "warning"):
         return [verdict["summary"]]
     return [issue["text"] for issue in verdict["issues"] if issue["check"] in _UNAVAILABLE]
+
+
+def _lacks_first_backup(verdict: dict[str, Any]) -> bool:
+    # Failing backups have the same `check`, but are not worth waiting for.
+    return any("has no backup of this cluster yet" in issue["text"] for issue in verdict["issues"])
 
 
 def _best_verdict(settings: Settings) -> dict[str, Any]:

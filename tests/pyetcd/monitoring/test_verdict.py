@@ -12,7 +12,6 @@ from pyetcd.monitoring.verdict import judge
 
 NOW = 1e9
 DAY = 86400.0
-NO_BACKUP_YET = {"backup_interval": 60.0, "is_backup_missing": True, "uptime": 59.0}
 
 
 def members(size=3, down=(), leader=1, **last):
@@ -84,9 +83,7 @@ BACKUPS = {"backup_interval": 3600.0, "backup_time": NOW - 60, "changes_interval
         ("backup", {"backup_interval": 60.0}, {"backup_failures": 1}),
         ("backup", {"backup_interval": 60.0}, {"uptime": 601.0}),
         ("backup", BACKUPS | {"changes_time": NOW - 5}, {"changes_time": NOW - 70}),
-        ("backup", NO_BACKUP_YET, {"uptime": 61.0}),
-        ("backup", NO_BACKUP_YET, {"backup_failures": 1}),
-        ("backup", NO_BACKUP_YET, {"backup_time": NOW}),
+        ("backup", {"backup_interval": 60.0}, {"is_backup_missing": True}),
         ("backup_space", {}, {"backups_shortened_to": NOW - 600}),
         ("backup_space", {}, {"are_backups_paused": True}),
         ("backup_space", {}, {"is_pruning_failing": True}),

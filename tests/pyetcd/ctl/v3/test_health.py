@@ -7,6 +7,9 @@ import pytest
 
 from pyetcd.ctl import settings
 from pyetcd.ctl.v3 import health
+from pyetcd.monitoring.quorum import Observed
+from pyetcd.monitoring.report import Report
+from pyetcd.monitoring.verdict import judge
 from tests.pyetcd.client.v2.fake_member import FakeMember, told
 from tests.pyetcd.ctl.commands import Ctl
 
@@ -65,11 +68,39 @@ async def test_short_wait_prints_one_line(
     assert (outcome.code, outcome.err) == (0, "waiting: not all members are ready yet\n")
 
 
+@pytest.mark.parametrize(
+    ("seconds", "failures", "status"), [(60, 0, "healthy"), (60, 1, "warning"), (0, 0, "warning")]
+)
+async def test_wait_allows_some_time_for_a_first_backup_that_has_not_failed(
+    server: FakeMember,
+    ctl: Ctl,
+    monkeypatch: pytest.MonkeyPatch,
+    seconds: int,
+    failures: int,
+    status: str,
+) -> None:
+    monkeypatch.setattr(health, "_POLL_SECONDS", 0)
+    monkeypatch.setattr(health, "_STARTUP_SECONDS", seconds)
+    report = Report(
+        id=1,
+        leader=1,
+        responsive=[1],
+        backup_interval=60,
+        is_backup_missing=True,
+        backup_failures=failures,
+    )
+    [issue] = judge(report, [Observed(1, "a", report=report)]).issues
+    server.tell(AT_RISK | {"issues": [issue._asdict()]})
+    server.tell(HEALTHY)
+    outcome = await ctl("health", "--wait", "-w", "json")
+    assert (outcome.code, json.loads(outcome.out)["status"]) == (0, status)
+
+
 async def test_wait_ends_once_all_members_are_up_despite_other_warnings(
     server: FakeMember, ctl: Ctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(health, "_POLL_SECONDS", 0)
-    monkeypatch.setattr(health, "_QUIET_SECONDS", 0)
+    monkeypatch.setattr(health, "_STARTUP_SECONDS", 0)
     server.always("GET", "/members", [])
     down, upgrading = warning("member_down"), warning("mixed_versions")
     verdicts = ("starting", ISOLATED | {"summary": "no quorum"}, down, down, upgrading)
@@ -99,7 +130,7 @@ async def test_wait_without_a_limit_lasts_while_a_member_is_unreliable(
     server: FakeMember, ctl: Ctl, monkeypatch: pytest.MonkeyPatch, check: str
 ) -> None:
     monkeypatch.setattr(health, "_POLL_SECONDS", 0)
-    monkeypatch.setattr(health, "_QUIET_SECONDS", 0)
+    monkeypatch.setattr(health, "_STARTUP_SECONDS", 0)
     server.tell(warning(check))
     server.tell(HEALTHY)
     outcome = await ctl("health", "--wait", "--wait-timeout=0s", "-w", "json")
@@ -110,7 +141,7 @@ async def test_wait_names_an_unreachable_endpoint_and_needs_no_password(
     server: FakeMember, ctl: Ctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(health, "_POLL_SECONDS", 0)
-    monkeypatch.setattr(health, "_QUIET_SECONDS", 0)
+    monkeypatch.setattr(health, "_STARTUP_SECONDS", 0)
     monkeypatch.setattr(settings, "ask_password", pytest.fail)
     server.fail("close")
     server.tell(HEALTHY)

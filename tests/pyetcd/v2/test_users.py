@@ -73,7 +73,7 @@ def revoking(name: str, *roles: str) -> UpdateUser:
 def test_first_change_advances_the_index_by_four_more_keys():
     """etcd first creates three directories and a key."""
     world = World(user("a"))
-    assert world.taken == 5
+    assert world.taken == World(role("r")).taken == 5
     world.run(user("b"))
     assert world.taken == 1
 
@@ -466,3 +466,8 @@ def test_api_that_is_open_only_to_root_has_no_guests_and_follows_roots_password(
 def test_roles_in_a_snapshot_must_be_a_list_of_names(roles):
     with pytest.raises(BadAuth):
         V2Auth.decode([1, False, True, [["u", "hash", roles]], []])
+
+
+def test_size_counts_every_pattern_and_an_overhead_for_each():
+    short, long = (World(role("r", ("/a", last))).auth.size for last in ("/", "/" * 101))
+    assert long - 100 == short > 400

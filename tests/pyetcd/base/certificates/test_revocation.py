@@ -356,7 +356,7 @@ def test_revocation_outlasts_its_list_while_any_ca_behind_it_is_in_use(port: Por
         for listed, cas in ((content, roots + known), (crl(), [remaining])):
             install(port.path, listed)
             revocations = Revocations("--crl", str(port.path), saved)
-            revocations.load(cas)
+            revocations.load(revocations.read(), cas)
             revocations.save()
             revocations.stop()
         assert bool(revocations.serials) == (remaining in ([signer, owner] if known else names))

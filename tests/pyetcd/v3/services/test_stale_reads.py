@@ -3,6 +3,7 @@
 import pytest
 
 from pyetcd.protocol.messages import rpc
+from pyetcd.protocol.messages.auth_service import AuthenticateRequest
 from pyetcd.v3.methods import METHODS
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.filled import filled
@@ -25,6 +26,7 @@ def test_every_linearizable_read_waits_for_a_quorum(is_leader):
     ]
     stale = rpc.RangeRequest(b"a", serializable=True)
     requests += [("KV.Txn", txn) for txn in placements(rpc.RangeRequest(b"a"), stale)]
+    requests.append(("Auth.Authenticate", AuthenticateRequest("alice", "an old password")))
     cluster.isolate(client.member)
     calls = [client.begin(name, request) for name, request in requests]
     cluster.run(0.2)

@@ -11,9 +11,9 @@ import pytest
 from pyetcd.config import JwtConfig
 from pyetcd.protocol.messages import auth_service as api
 from pyetcd.protocol.messages import rpc
-from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.protocol.v3_errors import V3Error
-from pyetcd.v3.machine.users import V3Auth
+from pyetcd.v3.machine.users import MAX_NAME_BYTES, V3Auth
 from pyetcd.v3.services.tokens import SimpleTokens
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 from tests.pyetcd.server.applied import change_auth
@@ -117,3 +117,13 @@ def test_token_is_renewed_once_after_a_tenth_of_its_ttl_and_refused_after_all_of
     assert len(proposed) == (10 < percent < 100)
     # Members of other releases must find the same digest.
     assert [*auth.tokens] == [blake2b(issued[0].encode(), digest_size=32).digest()]
+
+
+@pytest.mark.slow
+def test_new_user_can_log_in_if_the_name_fits_and_the_options_allow_a_password():
+    world = secured()
+    options = {"a": None, "b": UserAddOptions(False), "c": UserAddOptions(no_password=True)}
+    for letter, size in product(options, (MAX_NAME_BYTES, MAX_NAME_BYTES + 1)):
+        world.as_root(api.AuthUserAddRequest(letter * size, "pw", options[letter]))
+        has_token = isinstance(authenticate(world.client, letter * size), str)
+        assert has_token == (size == MAX_NAME_BYTES and letter != "c")

@@ -188,3 +188,8 @@ def test_each_renewal_of_a_batch_is_checked_again_if_permissions_change_before_i
     world.client.begin("Auth.RoleRevokePermission", revocation, token=world.root)
     renewals = [rpc.LeaseKeepAliveRequest(lease_id) for lease_id in (2, 4, 2, 4)]
     assert denials(world, "Lease.LeaseKeepAlive", renewals) == [False, True, False, True]
+
+
+def test_role_shows_every_range_that_it_grants(world):
+    shown = world.as_root(auth.AuthRoleGetRequest("s")).perm
+    assert shown == [Permission(Type.WRITE, key, bytes([key[0] + 1])) for key in sorted(WRITABLE)]

@@ -17,7 +17,12 @@ from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.server.requests.waiters import PermissionsChanged, Result
 from pyetcd.v3.machine.commands import RenewLeases
-from pyetcd.v3.services.renewal_delay import delay_seconds, is_background
+from pyetcd.v3.services.renewal_delay import (
+    RecentResponses,
+    delay_seconds,
+    is_known_library,
+    is_marked,
+)
 from pyetcd.v3.services.service import Context, Service
 from pyetcd.v3.store.leases import NANOSECONDS
 from pyetcd.v3.transport.call import Call, charge
@@ -54,6 +59,7 @@ class KeepAliveService(Service):
         # The renewals that have not been proposed yet, and when they will be
         self._renewals: list[Renewal] = []
         self._due_at = math.inf
+        self.recent = RecentResponses()
         # The batches that are waiting for their results, as an ordered set
         self._batches: dict[_Batch, None] = {}
         self._is_timer_set = False
@@ -179,9 +185,9 @@ class KeepAlive:
         # Whether the client has sent all its requests
         self._is_ended = False
         self._is_open = True
-        # Whether nobody waits for the next renewal, and for those after the first response
-        self._is_background = is_background(call, is_first=True)
-        self._becomes_background = is_background(call, is_first=False)
+        # Whether the next renewal can be a background renewal
+        self._is_background = is_marked(call)
+        self._is_library = not self._is_background and is_known_library(call)
         service.leader_check.add(call, self.fail, self._is_waiting)
 
     def _is_waiting(self) -> bool:
@@ -210,7 +216,11 @@ class KeepAlive:
         return False
 
     def _renew(self, request: LeaseKeepAliveRequest, call: Call) -> None:
-        self._service.renew((self, request), call, may_wait=self._is_background)
+        service = self._service
+        is_reaction = self._is_library and service.recent.has(
+            self._address, service.server.loop_time()
+        )
+        service.renew((self, request), call, may_wait=self._is_background and not is_reaction)
 
     def on_end(self) -> None:
         self._is_ended = True
@@ -225,7 +235,9 @@ class KeepAlive:
 
     def answer(self, response: LeaseKeepAliveResponse) -> None:
         self._waiting -= 1
-        self._is_background = self._becomes_background
+        if self._is_library:
+            self._is_background = True
+            self._service.recent.add(self._address, self._service.server.loop_time())
         self._service.note_holder(response.ID, self._user, self._address)
         if self._is_open:
             self._call.send(response)

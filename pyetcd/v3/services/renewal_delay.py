@@ -18,19 +18,43 @@ _DELAY_PART: Final = 0.1
 # program has asked for the renewal, and with a smaller one, the renewal is already overdue.
 _LEAST_PART: Final = 0.5
 _MOST_PART: Final = 0.8
+# A renewal that follows a response this closely was probably sent because of that response.
+_REACTION_SECONDS: Final = 0.05
 
 
-def is_background(call: Call, *, is_first: bool) -> bool:
-    """Return whether nobody waits for a renewal, given whether it is the first on its stream."""
-    if call.metadata(BACKGROUND_METADATA) == "true":
-        return True
-    if is_first:
-        return False  # These libraries open a stream for each call of `KeepAliveOnce`.
-    # Unlike programs that use gRPC directly, the Go client and jetcd require a leader.
+def is_marked(call: Call) -> bool:
+    """Return whether the client says that nobody waits for this stream's renewals."""
+    return call.metadata(BACKGROUND_METADATA) == "true"
+
+
+def is_known_library(call: Call) -> bool:
+    """Return whether the client's library sends all but a stream's first renewal on a timer.
+
+    The first one may be a call of `KeepAliveOnce`, for which these libraries open a new stream.
+    """
     agent = call.metadata("user-agent")
     return "grpc-node" in agent or (
         needs_leader(call) and ("grpc-go" in agent or "grpc-java" in agent)
     )
+
+
+class RecentResponses:
+    """Recognizes a program that renews leases in turn, with the headers of a known library."""
+
+    def __init__(self) -> None:
+        self._sent_at: dict[str, float] = {}
+        self._pruned_at = 0.0
+
+    def add(self, address: str, now: float) -> None:
+        if now - self._pruned_at > _REACTION_SECONDS:
+            self._pruned_at = now
+            self._sent_at = {
+                other: at for other, at in self._sent_at.items() if self.has(other, now)
+            }
+        self._sent_at[address] = now
+
+    def has(self, address: str, now: float) -> bool:
+        return address in self._sent_at and now - self._sent_at[address] < _REACTION_SECONDS
 
 
 def delay_seconds(ttl: int, seconds_left: float) -> float:

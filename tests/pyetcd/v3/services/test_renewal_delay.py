@@ -89,6 +89,21 @@ def test_waiting_caller_takes_the_delayed_renewals_along(client):
     assert later.delay_after(0) == 4
 
 
+def test_loop_with_the_headers_of_a_library_is_delayed_only_once(client):
+    holders = [Holder(client, GO, 30) for _ in range(5)]
+    for holder in holders:
+        holder.send()
+    client.cluster.run(8)
+    waits = []
+    for holder in holders:
+        started = client.member.server.loop_time()
+        holder.send()
+        while len(holder.call.messages) < 2:
+            client.cluster.run(0.01)
+        waits.append(client.member.server.loop_time() - started)
+    assert [seconds > 0.1 for seconds in waits] == [True, False, False, False, False]
+
+
 def test_delay_ends_when_the_client_disconnects(client):
     holder = Holder(client, OURS)
     client.cluster.run(3)

@@ -4,6 +4,7 @@ The last recorded state is saved, so that a change is also noticed if the member
 """
 
 import json
+import logging
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +14,8 @@ from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import APPLIED, AuditLog, Sender, Target
 from pyetcd.base.certificates.tls import Certificates
 from pyetcd.base.system.side_thread import BackgroundFile
+
+log = logging.getLogger(__name__)
 
 # A company's CRL can have more entries than the audit log has space for.
 MAX_RECORDS: Final = 100
@@ -26,7 +29,7 @@ class TrustAudit:
     def __init__(self, audit: AuditLog, directory: Path | None) -> None:
         """Without a `directory` for the saved state, each start records everything as new."""
         self._audit = audit
-        self._file = BackgroundFile(directory / _FILE) if directory else None
+        self._file = BackgroundFile(directory / _FILE, log) if directory else None
         self._recorded = _read(directory / _FILE) if directory else {}
 
     def watch(self, certificates: Certificates) -> None:

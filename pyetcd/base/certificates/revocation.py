@@ -30,7 +30,7 @@ class Revocations:
         """Read the file `saved`, if it exists. The CRL file at `path` is not read yet."""
         self._label = f"{flag} {path}"
         self._path = path
-        self._saved = BackgroundFile(saved) if saved is not None else None
+        self._saved = BackgroundFile(saved, log) if saved is not None else None
         # The revocations in effect, or None if no list has ever been read
         self._sources = _read_saved(saved) if saved is not None else None
         self.serials: frozenset[int] = frozenset()

@@ -15,9 +15,6 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from pyetcd.base.system.files import replace_file
-from pyetcd.moved import logger_name
-
-log = logging.getLogger(logger_name(__name__))
 
 T = TypeVar("T")
 
@@ -82,7 +79,8 @@ class SideThread(Executor):
 class BackgroundFile:
     """A small file whose latest content is saved in a thread, with retries until that succeeds."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, log: logging.Logger) -> None:
+        self._log = log
         self._path = path
         self._stopping = threading.Event()
         # Guards the two fields below
@@ -116,7 +114,7 @@ class BackgroundFile:
             except OSError as error:
                 if error.strerror != logged:
                     logged = error.strerror
-                    log.warning("cannot write %s: %s", self._path, logged)
+                    self._log.warning("cannot write %s: %s", self._path, logged)
                 if not is_last:
                     self._stopping.wait(RETRY_SECONDS)
                     continue

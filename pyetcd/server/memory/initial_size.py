@@ -4,12 +4,16 @@ An earlier release or other members have accepted that data, so the quota must l
 Its size is saved because the quota would otherwise rise at every restart.
 """
 
+import logging
 from contextlib import suppress
 from typing import Final
 
 from pyetcd.base.system.side_thread import BackgroundFile
 from pyetcd.config import Config
+from pyetcd.moved import logger_name
 from pyetcd.server.memory.plan import Plan
+
+log = logging.getLogger(logger_name(__name__))
 
 NAME: Final = "initial-size"
 
@@ -19,7 +23,7 @@ class InitialSize:
 
     def __init__(self, config: Config) -> None:
         path = config.member_dir / NAME
-        self._file = None if config.is_in_memory else BackgroundFile(path)
+        self._file = None if config.is_in_memory else BackgroundFile(path, log)
         self._saved: int | None = None
         if self._file is not None:
             with suppress(OSError, ValueError):

@@ -1,6 +1,7 @@
 """Jobs that fail or hang leave nothing behind, and work again afterwards."""
 
 import asyncio
+import logging
 import threading
 import weakref
 from contextlib import suppress
@@ -38,7 +39,7 @@ async def test_data_of_a_failed_job_is_freed_without_the_garbage_collector() -> 
 
 
 async def test_only_the_latest_content_waits_for_a_hung_disk(tmp_path: Path, monkeypatch) -> None:
-    file, responds, saved = BackgroundFile(tmp_path / "file"), threading.Event(), []
+    file, responds, saved = BackgroundFile(tmp_path / "file", logging.root), threading.Event(), []
     monkeypatch.setattr(
         side_thread, "replace_file", lambda _, data: (saved.append(data), responds.wait())
     )
@@ -54,7 +55,7 @@ async def test_refused_file_is_saved_later(tmp_path: Path, monkeypatch, caplog) 
     monkeypatch.setattr(side_thread, "RETRY_SECONDS", 0.001)
     path = tmp_path / "file"
     path.mkdir()
-    BackgroundFile(path).save(b"content")
+    BackgroundFile(path, logging.root).save(b"content")
     await until(lambda: caplog.text)
     path.rmdir()
     await until(path.exists)

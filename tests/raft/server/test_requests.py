@@ -95,12 +95,14 @@ async def test_slow_capture_keeps_the_leader_and_its_state() -> None:
     leaders: list[int] = []
     options: dict[str, Any] = {"snapshot_entries": 20, "timeout_seconds": 1}
     async with Cluster(Slow, on_leader=leaders.append, **options) as cluster:
-        await cluster.leader()
+        leader = await cluster.leader()
         leaders.clear()
-        await asyncio.gather(*(cluster.servers[1].propose(b"1") for _ in range(50)))
+        # Only a server's own capture pauses its timeouts, but here all captures block the same
+        # event loop. The leader's begins first.
+        await asyncio.gather(*(leader.propose(b"1") for _ in range(50)))
         while not cluster.servers[2].status().snapshot_index:
-            await cluster.servers[2].propose(b"1")
-        total = await cluster.servers[2].propose(b"0")
+            await leader.propose(b"1")
+        total = await leader.propose(b"0")
         assert leaders == []
         cluster.crash(2)
         assert await (await cluster.start(2)).propose(b"0") == total

@@ -66,7 +66,8 @@ with Cluster(1, command="pyetcd") as cluster:
 
 # The server's modules that are loaded only if the user has installed a further package
 OPTIONAL = {
-    "pyetcd.backup.archive.s3": "No module named 'boto3'",
+    "pyetcd.backup.archive.s3": "No module named 'botocore'",
+    "pyetcd.backup.archive.s3_client": "No module named 'boto3'",
     "pyetcd.backup.archive.s3_retries": "No module named 'botocore'",
     "pyetcd.base.pyinstaller.hook-pyetcd": "No module named 'PyInstaller'",
     "pyetcd.pytest_plugin": "No module named 'pytest'",

@@ -18,7 +18,6 @@ from typing import Final
 from pyetcd.base.system import real_time as time
 from pyetcd.base.system.memory import anonymous_memory, release_free_memory
 from pyetcd.moved import logger_name
-from raft.transport.timers import aligned_delay
 
 log = logging.getLogger(logger_name(__name__))
 
@@ -55,7 +54,8 @@ async def collect_while_writing(applied_index: Callable[[], int]) -> None:
     generations = cycle((0, 1))
     loop = asyncio.get_running_loop()
     while True:
-        await asyncio.sleep(aligned_delay(loop.time(), CHECK_SECONDS))
+        # Wake up with the member's other timers, which fire at multiples of their periods.
+        await asyncio.sleep(CHECK_SECONDS - math.remainder(loop.time(), CHECK_SECONDS))
         if abs(applied_index() - collected_at) >= ENTRIES_PER_COLLECTION:
             collected_at = applied_index()
             gc.collect(next(generations))

@@ -58,7 +58,7 @@ export async function show(root, { path: whole, signal }) {
   let shown;
   // Adapts the help in the detail card to whether there are keys.
   let updateHelp = () => {};
-  const refresh = follow(finder.element, { read, draw: () => updateHelp(), seconds: 1, signal });
+  const refresh = follow(finder.element, { read, draw: () => {}, seconds: 1, signal });
 
   async function read() {
     if (!document.hidden) {
@@ -66,7 +66,8 @@ export async function show(root, { path: whole, signal }) {
       // Don't ask again after an error, because each denial is recorded in the audit log.
       if (hasV2 === false) await lookForV2Keys();
     }
-    return tree.length;
+    updateHelp();
+    return null;
   }
 
   async function lookForV2Keys() {

@@ -105,7 +105,11 @@ def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path
     elif name == "raft-library.md":
         issue(trustme.CA(), tmp_path)
         programs = show(commit, "examples").splitlines()[2:]
-        quoted = "\n".join(show(commit, f"examples/{program}") for program in programs)
+        sources = {program: show(commit, f"examples/{program}") for program in programs}
+        (tmp_path / "examples").mkdir()
+        for program, source in sources.items():
+            (tmp_path / "examples" / program).write_text(source)
+        quoted = "\n".join(sources.values())
         for text in code:
             if text.strip("\n") in quoted:
                 page = page.replace(text, "")

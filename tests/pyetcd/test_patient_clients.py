@@ -9,11 +9,13 @@ from pyetcd.protocol.messages.auth_service import (
     AuthUserAddRequest,
     AuthUserGrantRoleRequest,
 )
+from pyetcd.protocol.messages.rpc import PutRequest
+from pyetcd.protocol.v3_errors import NOT_SENT
 from pyetcd.v3.methods import METHODS
 from scripts.sim.network.wire import Call, form_request, json_request
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.filled import filled
-from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.clients import Client, RecordedCall
 
 PATRONI = "User-Agent: Patroni/3.0.2"
 EVERYDAY_REQUESTS = [
@@ -147,3 +149,13 @@ def test_only_probes_and_clients_that_fail_over_get_early_errors(fault):
         assert count_errors(EVERYDAY_REQUESTS, *headers) == len(EVERYDAY_REQUESTS), headers
     for header in (aiohttp, "Accept: */*", "Accept-Encoding: identity"):
         assert count_errors(EVERYDAY_REQUESTS, header) == 0, header
+
+
+def test_starting_member_does_not_keep_the_requests_of_clients_that_left(monkeypatch):
+    monkeypatch.setattr(RecordedCall, "is_patient", True)
+    cluster = SimulatedCluster()
+    client = Client(cluster, starting(cluster))
+    left, waiting = (client.begin("KV.Put", PutRequest(b"k")) for _ in range(2))
+    left.cancel()
+    cluster.run(0.5)
+    assert (left.ended, waiting.ended) == (NOT_SENT, None)

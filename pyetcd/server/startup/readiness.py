@@ -62,7 +62,7 @@ class Readiness:
         self._cluster = cluster
         self._loop = asyncio.get_running_loop()
         # The held requests, each with the first sweep in which it may be rejected
-        self._waiting: list[tuple[int, ReadDone]] = []
+        self._waiting: list[tuple[int, ReadDone, Client | None]] = []
         # Why each peer rejects this member's connections, by peer ID
         self._rejections: dict[int, str] = {}
         # The error returned to requests while the member is not ready, set after PATIENCE_SECONDS
@@ -115,7 +115,7 @@ class Readiness:
         if self.is_ready or self._has_ended or (self._refusal is not None and not is_patient):
             self._loop.call_soon(done, None if self.is_ready else self._refusal)
         else:
-            self._waiting.append((self._pending.last_sweep() if is_patient else 0, done))
+            self._waiting.append((self._pending.last_sweep() if is_patient else 0, done, client))
 
     def on_rejected(self, peer_id: int, reason: str) -> None:
         self._rejections[peer_id] = reason
@@ -158,9 +158,10 @@ class Readiness:
     def _answer(self, error: RaftInternal | None, sweep: float = math.inf) -> None:
         """Respond to the requests that are due in `sweep`, by default to all."""
         waiting, self._waiting = self._waiting, []
-        for last_sweep, done in waiting:
-            if last_sweep > sweep:
-                self._waiting.append((last_sweep, done))
+        for last_sweep, done, client in waiting:
+            # No memory budget covers the request of a client that has disconnected.
+            if last_sweep > sweep and client is not None and not client.has_left:
+                self._waiting.append((last_sweep, done, client))
             else:
                 # Use separate callbacks, so that a bug in one handler cannot affect the others.
                 self._loop.call_soon(done, error)

@@ -2,14 +2,14 @@
 
 A renewal goes to the preferred endpoint. If that fails or hangs, the client tries the other
 endpoints in quick succession without giving up on earlier attempts, since a slow response is as
-good as a fast one. One second in which any member works is therefore enough to renew.
+good as a fast one. One second in which any member works is then enough to renew.
 
 A routine renewal, which follows no recent outage, first waits as long as an election takes. While
 the leader hangs, no other member can help, and a burst of TLS handshakes would delay the election.
 
 To survive an outage of nearly a whole TTL that can begin at any moment, a client would have to
 renew about twice a second, whatever the TTL. Since every renewal is a log entry, the client renews
-only four times per TTL, and retries aggressively once a renewal is due.
+only four times per TTL, and retries aggressively once a renewal is overdue.
 """
 
 import asyncio

@@ -292,9 +292,9 @@ faults: $(if $(SMALL_STEPS),$(TOOLS),$(WHEEL))
 		--seconds $(or $(SECONDS),600) $(if $(SMALL_STEPS),--small-steps) $(if $(PLAIN),--plain)
 
 # An hour of Kubernetes-like load with a fault every minute; needs root. See tests/faults.md.
-long-run: $(WHEEL)
+long-run: $(WHEEL) $(if $(REFUSING_BUCKET),$(SEAWEEDFS))
 	build/wheel/bin/python $(PIP) 'pyetcd-server[bench]'
-	$(INSTALLED) -m scripts.long_run --rounds $(or $(MINUTES),60)
+	$(INSTALLED) -m scripts.long_run --rounds $(or $(MINUTES),60) $(if $(REFUSING_BUCKET),--refusing-bucket)
 
 # A kubeadm control plane with simulated nodes, and the Helm chart; needs root. See tests/faults.md.
 test-kubernetes: $(TOOLS) $(KUBERNETES) $(HELM) $(SEAWEEDFS)

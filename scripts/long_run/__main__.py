@@ -13,7 +13,7 @@ import statistics
 import sys
 import tempfile
 import time
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -43,19 +43,21 @@ def main() -> int:
     parser.add_argument(
         "--output", type=Path, default=Path("build/long-run"), help="for samples, plot and logs"
     )
+    parser.add_argument(
+        "--refusing-bucket", action="store_true", help="back up to S3 with a wrong key"
+    )
     arguments = parser.parse_args()
     if reason := why_not():
         parser.error(reason)
     arguments.output.mkdir(parents=True, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix="run-", dir=arguments.output)).resolve()
     print(f"samples, logs and data are in {directory}", flush=True)
-    network = Network([CLIENTS, *NODES])
-    cluster = Cluster(directory, network)
-    try:
+    with ExitStack() as stack:
+        network = stack.enter_context(closing(Network([CLIENTS, *NODES])))
+        cluster = stack.enter_context(closing(Cluster(directory, network)))
+        if arguments.refusing_bucket:
+            stack.enter_context(cluster.refusing_bucket())
         samples = asyncio.run(run(cluster, arguments.rounds, arguments.round_seconds, directory))
-    finally:
-        cluster.close()
-        network.close()
     problems = [
         f"{member.log_path} has a traceback"
         for member in cluster.members
@@ -102,7 +104,8 @@ async def run(
         await verify(load)
         for client in clients:
             client.cancel()
-    await verify_backups(cluster, load)
+    if cluster.can_back_up:
+        await verify_backups(cluster, load)
     await load.channels.close()
     return samples
 

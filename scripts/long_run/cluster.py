@@ -5,6 +5,8 @@ import random
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -14,13 +16,15 @@ from raft.sim.clock import Clock
 from scripts.harness.credentials import Credentials
 from scripts.harness.deployment import DeployedMember, Deployment
 from scripts.harness.processes import COMMAND, Member
+from scripts.harness.s3_server import BUCKET, s3_server
 from scripts.soak.endpoints import Endpoint
 from scripts.soak.grpc_channel import Channels
 from scripts.soak.members import RECOVERY_SECONDS
 from scripts.soak.names import PASSWORD
-from scripts.soak.namespaces import Network, host_name
+from scripts.soak.namespaces import CLIENTS, Network, address, host_name
 
 NODES: Final = (11, 12, 13)
+S3_PORT: Final = 8333
 # The user of the load, who is identified by a certificate and can access only `PREFIX`.
 API_SERVER: Final = "apiserver"
 PREFIX: Final = b"/registry/"
@@ -35,6 +39,7 @@ class Cluster:
         self.network = network
         self.backups = directory / "backups"
         self.backups.mkdir()
+        self.can_back_up = True
         network.publish_names(directory)
         nodes = {f"infra{number}": node for number, node in enumerate(NODES)}
         deployment = Deployment(directory, {name: host_name(node) for name, node in nodes.items()})
@@ -47,6 +52,18 @@ class Cluster:
         for member in self.members:
             member.flags += FLAGS
             member.environment["ETCD_BACKUP_DIR"] = str(self.backups)
+
+    @contextmanager
+    def refusing_bucket(self) -> Iterator[None]:
+        """Send the backups to an S3 server that rejects the key, which each member must log."""
+        self.can_back_up = False
+        for member in self.members:
+            member.environment["ETCD_BACKUP_DIR"] = f"s3://{BUCKET}/long-run"
+            member.environment["AWS_ACCESS_KEY_ID"] = "revoked"
+        with s3_server(self.backups.with_name("s3"), S3_PORT, host=address(CLIENTS)):
+            yield
+        for member in self.members:
+            assert "InvalidAccessKeyId" in member.log, f"{member.name} has logged no refusal"
 
     def connect(self, credentials: Credentials) -> Channels:
         """Return gRPC channels to all members."""

@@ -19,6 +19,7 @@ RELEASES: Final = {
     "1.3.0": "05b5c7e1",
     "1.4.0": "546e0eb5",
     "1.5.0": "f2b23383",
+    "1.6.0": "1589b315",
 }
 # The latest release, to which a cluster that runs these sources must be able to roll back
 PREVIOUS: Final = list(RELEASES)[-1]

@@ -52,3 +52,10 @@ def unnoticed(
 def shell(commands: str) -> str:
     """Return a block that runs these commands."""
     return f"```sh\n{commands}\n```\n"
+
+
+# Without make, because it could install into the checkout's environment.
+LOCAL_CLUSTER = (
+    shell(f"# In terminal 1:\npython {ROOT / 'scripts' / 'local_cluster.py'}")
+    + "```text\n# Output in terminal 1:\nThe cluster is ready…\n```\n"
+)

@@ -13,7 +13,7 @@ import trustme
 
 from scripts.harness.page import Reader, blocks
 from scripts.harness.releases import RELEASES
-from tests.docs.manual import ROOT
+from tests.docs.manual import LOCAL_CLUSTER, ROOT, SERVER
 from tests.raft.server.certificates import issue
 from tests.releases.selection import case
 
@@ -34,7 +34,11 @@ PAGES = (
 CONTINUED = {
     ("1.5.0", "python-client.md"): ("python-client.md", "python-connections.md", "locks.md"),
     ("1.5.0", "locks.md"): (),
+    ("1.6.0", "python-client.md"): ("python-client.md", "locks.md"),
+    ("1.6.0", "locks.md"): (),
 }
+# The servers that a page expects to be running
+PREAMBLES = {"1.6.0:python-client.md": LOCAL_CLUSTER, "1.6.0:pyetcdctl.md": SERVER}
 # Old and new output: the changes that the changelog lists for scripts, and version numbers.
 DOCUMENTED = {
     "2 PUT hello\n3 PUT goodbye\n4 DELETE\n5 PUT goodbye\n": (
@@ -50,6 +54,14 @@ def show(commit: str, path: str) -> str:
     """Return a file of a commit, or "" if git lacks either."""
     command = ["git", "-C", str(ROOT), "show", f"{commit}:{path}"]
     return subprocess.run(command, capture_output=True, text=True, check=False).stdout
+
+
+def show_page(commit: str, name: str) -> str:
+    """Return a page of a commit's manual, or "" if it has none of that name."""
+    paths = [f"{folder}/{name}" for folder in ("docs", "docs/use", "docs/reference")]
+    if name == "raft-library.md":
+        paths.append("raft/README.md")
+    return next(filter(None, (show(commit, path) for path in paths)), "")
 
 
 def on_local_cluster(page: str) -> str:
@@ -76,7 +88,7 @@ def find_pages() -> dict[str, str]:
     for release, commit in reversed(RELEASES.items()):
         for name in PAGES:
             parts = CONTINUED.get((release, name), (name,))
-            page = "".join(show(commit, f"docs/{part}") for part in parts)
+            page = "".join(show_page(commit, part) for part in parts)
             if not examples(page) <= known:
                 found[f"{release}:{name}"] = page
                 known |= examples(page)
@@ -116,4 +128,4 @@ def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path
         reader.read(re.sub(r"```text\n.*passed.*\n```\n", "", page))
     else:
         # The Python examples of the first release continue each other.
-        reader.read(page, alone=release != "1.0.0")
+        reader.read(PREAMBLES.get(place, "") + page, alone=release != "1.0.0")

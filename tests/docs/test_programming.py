@@ -18,7 +18,7 @@ from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import Reader, blocks, manual_page
 from scripts.harness.processes import OTHER_SERVER
-from tests.docs.manual import ROOT, SERVER, shell
+from tests.docs.manual import LOCAL_CLUSTER, ROOT, SERVER, shell
 from tests.raft.server.certificates import issue
 
 pytestmark = pytest.mark.timeout(240)
@@ -41,11 +41,8 @@ def test_each_code_block_prints_the_documented_output(reader: Reader, page: str)
 
 @pytest.mark.slow
 def test_python_examples_print_the_documented_output_on_the_local_cluster(reader: Reader) -> None:
-    # Without make, because it could install into the checkout's environment.
-    start = shell(f"# In terminal 1:\npython {ROOT / 'scripts' / 'local_cluster.py'}")
-    ready = "```text\n# Output in terminal 1:\nThe cluster is ready…\n```\n"
     pages = manual_page("python-client.md") + manual_page("locks.md")
-    reader.read(start + ready + pages, alone=True)
+    reader.read(LOCAL_CLUSTER + pages, alone=True)
 
 
 @pytest.mark.slow

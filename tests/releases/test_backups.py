@@ -30,7 +30,7 @@ def environment_of(release: str) -> dict[str, str]:
     return {"PYTHONPATH": str(sources)}
 
 
-@pytest.mark.parametrize("release", ["1.2.0", "1.3.0", "1.4.0", "1.5.0"])
+@pytest.mark.parametrize("release", ["1.2.0", "1.3.0", "1.4.0", "1.5.0", "1.6.0"])
 def test_backups_of_a_release_are_verified_and_restored(release: str, tmp_path: Path) -> None:
     (location := tmp_path / "backups").mkdir()
     flags = [f"--backup-dir={location}", "--backup-interval=1s", "--backup-changes-interval=100ms"]

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.testing import Server
-from scripts.harness.releases import extract
+from scripts.harness.releases import RELEASES, extract
 from tests.scripts import import_everything
 from tests.scripts.wheels import ROOT, Environment, make_source_archive, make_wheel, pip
 
@@ -103,7 +103,7 @@ def wheel_of(tmp_path_factory: pytest.TempPathFactory) -> Wheels:
 
 
 def release_1_6(directory: Path, name: str) -> Environment:
-    if (sources := extract("1589b315")) is None:
+    if (sources := extract(RELEASES["1.6.0"])) is None:
         pytest.skip("needs the git history")
     pip("wheel", "--no-deps", "--no-build-isolation", "-w", directory, sources / DIRECTORIES[name])
     return Environment(directory / "environment", *directory.glob("*.whl"))

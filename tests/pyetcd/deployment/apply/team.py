@@ -8,13 +8,12 @@ from pathlib import Path
 import pytest
 
 from pyetcd.deployment.conflicts import has_conflict
-from scripts.harness.releases import extract, interpreter
+from scripts.harness.releases import RELEASES, extract, interpreter
 from tests.pyetcd.deployment.apply.lab import Lab, Result
 from tests.pyetcd.deployment.apply.model import ADMIN
 
 # What people do about a conflict: leave it to `apply`, keep one side, or commit the markers
 RESOLUTIONS = ("apply", "--ours", "--theirs", "markers")
-_RELEASE_1_6 = "1589b315"
 
 
 def git(*arguments: str | Path, check: bool = True) -> str:
@@ -98,6 +97,6 @@ def form_team(lab: Lab) -> tuple[Administrator, Administrator]:
 
 
 def _init_of_1_6(line: str) -> str:
-    sources = extract(_RELEASE_1_6) or pytest.skip("git does not have release 1.6")
+    sources = extract(RELEASES["1.6.0"]) or pytest.skip("git does not have release 1.6")
     command = [*interpreter(sources), "-m", "pyetcd", "init", *line.split()]
     return subprocess.check_output(["env", f"XDG_CONFIG_HOME={Path.cwd()}", *command], text=True)

@@ -27,8 +27,9 @@ from pyetcd.v3.services.service import Context, Service
 from pyetcd.v3.store.leases import NANOSECONDS
 from pyetcd.v3.transport.call import Call, charge
 
-# The bytes charged to the client's budget for each pending renewal
+# The bytes charged to the client's budget for each pending renewal, in a shared command or its own
 RENEWAL_BYTES: Final = 200
+_LONE_RENEWAL_BYTES: Final = 2500
 # How long a renewal may wait for its commit before it is late
 LATE_SECONDS: Final = 0.5
 # The part of its TTL that a lease must have left for an early response. Some clients take any
@@ -197,7 +198,7 @@ class KeepAlive:
         self._waiting += 1
         if self._waiting > self._most_waiting:
             self._most_waiting = self._waiting
-            charge(self._call, RENEWAL_BYTES)
+            charge(self._call, _LONE_RENEWAL_BYTES if self._call.is_patient else RENEWAL_BYTES)
         self.try_renewal(request)
 
     def try_renewal(self, request: LeaseKeepAliveRequest) -> None:

@@ -1,5 +1,7 @@
 """Methods that collect keys or wait count towards the budget of their client."""
 
+import tracemalloc
+
 import pytest
 
 from pyetcd.protocol.messages.browse import SearchRequest
@@ -71,10 +73,31 @@ def test_only_pending_renewals_are_charged(client):
     call.budget_bytes = 10 * RENEWAL_BYTES
     for _ in range(3):
         client.cluster.run(0.1)
-        for _ in range(10):
-            requests.on_message(LeaseKeepAliveRequest(7))
+        send_renewals(requests, 10)
     with pytest.raises(V3Error, match="too many requests"):
         requests.on_message(LeaseKeepAliveRequest(7))
+
+
+def send_renewals(requests, count):
+    for _ in range(count):
+        requests.on_message(LeaseKeepAliveRequest(7))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_patient", [False, True])
+def test_pending_renewals_are_refused_before_they_outgrow_the_budget(is_patient):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    call, requests = client.open("Lease.LeaseKeepAlive")
+    call.is_patient, call.budget_bytes = is_patient, 400_000
+    tracemalloc.start()
+    try:
+        with pytest.raises(V3Error, match="too many requests"):
+            send_renewals(requests, 3000)
+        used, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert used < call.budget_bytes
 
 
 def test_overlong_client_version_is_not_stored():

@@ -99,13 +99,13 @@ def test_conflicting_edit_keeps_the_other_changes_of_both_users(etcd, page):
 def test_broken_json_is_saved_only_after_a_warning(etcd, page):
     put(etcd, "shop", '{"port": 80}')
     page.goto(f"{etcd.url}/ui/#/keys/shop")
-    edit(page, '{"port": }')
+    edit(page, '{"port": not set}')
     page.get_by_role("button", name="Save").click()
     page.get_by_text("no longer valid JSON").wait_for()
     assert get(etcd, "shop") == '{"port": 80}'
     page.get_by_role("button", name="Save").click()
     page.get_by_role("button", name="Edit").wait_for()
-    assert get(etcd, "shop") == '{"port": }'
+    assert get(etcd, "shop") == '{"port": not set}'
 
 
 def test_folder_shows_its_size_and_can_be_restored_after_deletion(etcd, page):

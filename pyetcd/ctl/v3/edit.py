@@ -56,8 +56,8 @@ def edit(settings: Settings, name: str) -> None:
     conflict.
     """
     user, password = find(settings)[1]
-    if user:  # Remember the password. Otherwise, every request would prompt for it again.
-        settings = replace(settings, user=f"{user}:{password}", password="")
+    if not settings.has_password:  # Remember it, or every request would prompt for it again.
+        settings = replace(settings, user=f"{user}:{password}")
     base = _read(settings, name)
     form = format_of(name, base.text)
     with _file(form, with_line_breaks(base.text) or base.text) as path:

@@ -69,7 +69,12 @@ def with_line_breaks(text: str) -> str:
 
 
 def on_one_line(text: str, like: str) -> str:
-    """Collapse JSON onto one line, with the same spacing between fields as `like`."""
+    """Collapse JSON onto one line, with the same spacing between fields as `like`.
+
+    Any other text is returned unchanged, because its whitespace may matter.
+    """
+    if problem(text, "json"):
+        return text
     blank = " " if re.search(r'": ', like) else ""
 
     def joined(token: re.Match[str]) -> str:

@@ -29,12 +29,14 @@ export function withLineBreaks(text) {
   });
 }
 
-// Returns JSON on one line, with `blank` after each comma and colon.
-const onOneLine = (text, blank) =>
-  text.replace(TOKENS, (token) => {
+// Returns JSON on one line, with `blank` after each comma and colon. Any other text keeps its whitespace.
+function onOneLine(text, blank) {
+  if (!isValidJson(text)) return text;
+  return text.replace(TOKENS, (token) => {
     if (!token.trim()) return "";
     return token === "," || token === ":" ? token + blank : token;
   });
+}
 
 // Returns {shown, toText} for editing a value. Single-line JSON is shown pretty-printed and `toText` reverses
 // that, so that only the edited parts of the value change.

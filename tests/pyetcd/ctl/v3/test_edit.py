@@ -1,54 +1,61 @@
 """`edit` opens a value in an editor, and never drops the change of somebody else."""
 
+import io
 import json
-import shlex
-import sys
-from collections.abc import Callable
 from pathlib import Path
-from typing import TypeAlias
 
+import click
 import pytest
 
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3.formats import format_of, on_one_line, problem, with_line_breaks
 from pyetcd.ctl.v3.merge import merge
-from pyetcd.testing import Server
+from pyetcd.testing import Server, gateway
+from tests.pyetcd.other_writes import write_all
 
-# Runs `edit k` with the Python code of an editor and the answers of a user -> exit code, output
-Edit: TypeAlias = Callable[..., tuple[int, str]]
+
+class User:
+    """Edits the key k at a terminal."""
+
+    def __init__(self, etcd: Server, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
+        self.etcd, self._monkeypatch, self._capsys = etcd, monkeypatch, capsys
+        # The text with which the editor has opened each time, and its file
+        self.shown: list[str] = []
+        self.file = Path()
+        self.out = self.err = ""
+
+    def edit(self, *drafts: str, typed: str = "y\n", meanwhile=(), flags=()) -> int:
+        """Save the next draft whenever the editor opens, and return the exit code.
+
+        While it is first open, another client writes the values in `meanwhile`.
+        """
+
+        def editor(filename: str) -> None:
+            if not self.shown:
+                write_all(self.etcd.client, "k", *meanwhile)
+            self.file = Path(filename)
+            self.shown.append(self.file.read_bytes().decode())
+            self.file.write_bytes(drafts[len(self.shown) - 1].encode())
+
+        if drafts:
+            self._monkeypatch.setattr(click, "edit", editor)
+        self._monkeypatch.setattr("sys.stdin", io.StringIO(typed))
+        self._monkeypatch.setattr("click.termui.isatty", lambda _: True)
+        self._monkeypatch.setattr("click.termui.getchar", lambda: " ")
+        code = run(["--endpoints", self.etcd.url, *flags, "edit", "k"])
+        self.out, self.err = self._capsys.readouterr()
+        return code
+
+    @property
+    def value(self) -> str:
+        return self.etcd.client.get_value("k").decode()
 
 
 @pytest.fixture
-def edit(
-    etcd: Server,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    capfd: pytest.CaptureFixture[str],
-) -> Edit:
-    monkeypatch.setenv("TMPDIR", str(tmp_path / "editing"))
-    monkeypatch.setattr("tempfile.tempdir", None)
-    (tmp_path / "editing").mkdir()
-
-    def command(code: str, typed: str = "y\n") -> tuple[int, str]:
-        script = tmp_path / "editor.py"
-        script.write_text(
-            "import pathlib, sys, urllib.request\n"
-            "file = pathlib.Path(sys.argv[1]); text = file.read_text()\n"
-            f"ctl = [{sys.executable!r}, '-m', 'pyetcd.ctl', '--endpoints', {etcd.url!r}]\n" + code
-        )
-        monkeypatch.setenv("VISUAL", shlex.join([sys.executable, str(script)]))
-        (tmp_path / "typed").write_text(typed)
-        with (tmp_path / "typed").open() as stdin:
-            monkeypatch.setattr("sys.stdin", stdin)
-            code = run(["--endpoints", etcd.url, "edit", "k"])
-        return code, "".join(capfd.readouterr())
-
-    return command
-
-
-def value(etcd: Server) -> bytes | None:
-    found = etcd.client.get("k")
-    return found.value if found else None
+def user(etcd: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> User:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.setenv("VISUAL", "false")
+    return User(etcd, monkeypatch, capsys)
 
 
 def test_lines_appended_after_a_removed_final_newline_conflict() -> None:
@@ -60,100 +67,129 @@ def test_lines_appended_after_a_removed_final_newline_conflict() -> None:
     assert merge(base, "x\nb\nc\n", shorter) == ("x\nb\nc", True)
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
-def test_edit_shows_the_diff_and_writes_the_value(etcd: Server, edit: Edit) -> None:
+def test_edit_runs_the_editor_shows_the_diff_and_writes_the_value(etcd, user, monkeypatch) -> None:
     etcd.client.put("k", "one\ntwo")
-    code, out = edit("file.write_text(text.replace('two', 'three'))")
-    assert (code, value(etcd)) == (0, b"one\nthree")
-    assert "-two\n+three\n" in out
+    monkeypatch.setenv("VISUAL", "sed -i s/two/three/")
+    assert (user.edit(), user.value) == (0, "one\nthree")
+    assert user.out == "--- k (old)\n+++ k (new)\n@@ -1,2 +1,2 @@\n one\n-two\n+three\nOK\n"
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
-@pytest.mark.parametrize(("code", "typed"), [("pass", ""), ("file.write_text('x')", "n\n")])
-def test_edit_writes_nothing_without_a_change_or_confirmation(
-    etcd: Server, edit: Edit, tmp_path: Path, code: str, typed: str
-) -> None:
-    etcd.client.put("k", "v")
-    assert edit(code, typed)[0] == 0
-    assert value(etcd) == b"v"
-    assert not [*(tmp_path / "editing").iterdir()]
+@pytest.mark.parametrize(
+    ("before", "shown", "draft", "after"),
+    [
+        ("", "", "b\n", "b"),
+        ("a", "a\n", "b\r\n", "b"),
+        ("a", "a\n", " b \n\n", " b \n"),
+        ("a\n", "a\n", "b\n", "b\n"),
+        ("a\r\n", "a\r\n", "b\r\n", "b\r\n"),
+        ("[INFO]", "[INFO]\n", "[INFO] two words\n", "[INFO] two words"),
+    ],
+)
+def test_edit_changes_no_whitespace_but_the_final_newline(etcd, user, before, shown, draft, after):
+    etcd.client.put("k", before)
+    assert (user.edit(draft), user.value, user.shown) == (0, after, [shown])
+    assert user.file.match("pyetcdctl-edit-*.txt")
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
-def test_edit_creates_a_missing_key(etcd: Server, edit: Edit) -> None:
-    code, out = edit("file.write_text('new\\n')")
-    assert (code, value(etcd), "k is a new key" in out) == (0, b"new", True)
+@pytest.mark.parametrize(
+    ("draft", "typed", "message"),
+    [("v\n", "", "nothing has changed"), ("x", "n\n", "[y/n]"), ("x", "\nn\n", "invalid input")],
+)
+def test_edit_writes_nothing_without_a_change_or_confirmation(etcd, user, draft, typed, message):
+    revision = etcd.client.put("k", "v")
+    assert (user.edit(draft, typed=typed), etcd.client.get("k").mod_revision) == (0, revision)
+    assert message in user.err
+    assert not user.file.exists()
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
-def test_edit_preserves_the_lease_and_single_line_json(etcd: Server, edit: Edit) -> None:
-    with etcd.client.lease(60) as lease:
-        etcd.client.put("k", '{"a": 1.50, "b": [1, 2]}', lease=lease)
-        assert edit("file.write_text(text.replace('    2', '    3'))")[0] == 0
-        found = etcd.client.get("k")
-        assert found
-        assert (found.value, found.lease != 0) == (b'{"a": 1.50, "b": [1, 3]}', True)
+def test_edit_creates_a_missing_key_and_mentions_its_v2_namesake(etcd, user) -> None:
+    assert run(["--endpoints", etcd.url, "set", "k", "v"]) == 0
+    assert (user.edit("new\n"), user.value) == (0, "new")
+    assert user.err.startswith("k is a new key\nNote: the v2 API")
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
-def test_edit_reports_invalid_json_and_reopens_the_editor(etcd: Server, edit: Edit) -> None:
+def test_edit_preserves_the_lease_and_single_line_json(etcd, user) -> None:
+    lease = etcd.client.lease_grant(1000)
+    etcd.client.put("k", '{"a": 1.50, "b": 2}', lease=lease)
+    assert user.edit('{\n  "a": 1.50,\n  "b": 3\n}\n') == 0
+    assert (user.shown, user.file.suffix) == (['{\n  "a": 1.50,\n  "b": 2\n}\n'], ".json")
+    assert (user.value, etcd.client.get("k").lease) == ('{"a": 1.50, "b": 3}', lease)
+    assert '-  "b": 2\n+  "b": 3\n' in user.out
+
+
+@pytest.mark.parametrize(("again", "after"), [("y", "{}"), ("", "{}"), ("n", "{1}")])
+def test_edit_reports_invalid_json_and_offers_to_reopen_the_editor(etcd, user, again, after):
     etcd.client.put("k", '{\n"a": 1\n}')
-    code, out = edit("file.write_text('{1}' if 'a' in text else '{}')", "y\ny\n")
-    assert (code, value(etcd)) == (0, b"{}")
-    assert "this is not valid JSON: line 1, column 2: " in out
+    assert (user.edit("{1}", "{}", typed=f"{again}\ny\n"), user.value) == (0, after)
+    assert "this is not valid JSON: line 1, column 2: " in user.err
+    assert "Edit again?" in user.err
 
 
-def other(value: str) -> str:
-    """Return the code with which somebody else writes while the editor is open."""
-    return f"import subprocess; subprocess.run([*ctl, 'put', 'k', {value!r}], check=True)\n"
+@pytest.mark.parametrize(
+    ("before", "mine", "theirs", "after", "message"),
+    [
+        ("a\nb", "A\nb", "a\nB", "A\nB", "The text has both changes."),
+        ("[1,2]", "[3,2]", "[1,4]", "[3,4]", "The text has both changes."),
+        ("a", "A", None, "A", "Your text would create it."),
+    ],
+)
+def test_edit_preserves_concurrent_changes(etcd, user, before, mine, theirs, after, message):
+    etcd.client.put("k", before)
+    assert (user.edit(mine, typed="y\ny\n", meanwhile=[theirs]), user.value) == (0, after)
+    assert (message in user.err, user.err.count("Write this to k?")) == (True, 2)
+
+
+@pytest.mark.parametrize(
+    ("before", "mine", "theirs", "resolved"),
+    [
+        ("port=1", "port=2", "port=3", "port=4"),
+        pytest.param("port=1", "port=2", "[3]", "port = 4", id="only theirs is JSON"),
+        pytest.param("[\n\n \n]", "[\n2\n \n]", "[\n\n3\n]", "[4]", id="merge is invalid"),
+    ],
+)
+def test_edit_shows_both_sides_of_a_conflict(etcd, user, before, mine, theirs, resolved) -> None:
+    etcd.client.put("k", before)
+    assert user.edit(mine, resolved, typed="y\ny\n", meanwhile=[theirs]) == 0
+    assert (user.value, "2" in user.shown[1], "3" in user.shown[1]) == (resolved, True, True)
+    assert "The editor shows both.\nPress any key" in user.err
+
+
+def test_edit_reopens_the_editor_while_conflict_marks_remain(user) -> None:
+    unresolved, _ = merge("a", "b", "c")
+    assert (user.edit(unresolved, "d", typed="y\ny\n"), user.value) == (0, "d")
+
+
+def test_edit_keeps_a_private_draft_after_an_error(user) -> None:
+    assert user.edit("mine", typed="") == 130
+    assert f"your text is in {user.file}\n" in user.err
+    assert (user.file.read_text(), user.file.stat().st_mode & 0o777) == ("mine", 0o600)
+
+
+def test_editor_that_fails_leaves_no_file(user, tmp_path: Path) -> None:
+    assert user.edit() == 1
+    assert "Editing failed\nset the EDITOR environment variable\n" in user.err
+    assert not [*tmp_path.iterdir()]
+
+
+@pytest.mark.parametrize("value", [b"a\x00", b"a\xff"])
+def test_binary_value_is_not_opened(etcd, user, value: bytes) -> None:
+    etcd.client.put("k", value)
+    assert user.edit() == 1
+    assert user.err == "Error: the value of k is binary\nwrite it with: put KEY < FILE\n"
 
 
 @pytest.mark.slow
-@pytest.mark.every_build
-def test_edit_preserves_concurrent_changes(etcd: Server, edit: Edit) -> None:
-    etcd.client.put("k", '{"port":1,"debug":false}')
-    code = other('{"port":2,"debug":false}') + "file.write_text(text.replace('false', 'true'))"
-    assert edit(code, "y\ny\n")[0] == 0
-    assert value(etcd) == b'{"port":2,"debug":true}'
-
-
-@pytest.mark.slow
-@pytest.mark.every_build
-def test_edit_shows_both_versions_of_a_conflicting_line(etcd: Server, edit: Edit) -> None:
-    etcd.client.put("k", "port=1")
-    code = (
-        "if '<<<' in text: assert 'port=2' in text and 'port=3' in text; file.write_text('port=4')"
-        f"\nelse:\n  {other('port=2')}  file.write_text('port=3')"
-    )
-    assert edit(code, "y\ny\n")[0] == 0
-    assert value(etcd) == b"port=4"
-
-
-@pytest.mark.slow
-def test_edit_keeps_the_draft_file_after_an_error(etcd: Server, edit: Edit, tmp_path: Path) -> None:
-    etcd.client.put("k", "v")
-    # No answer to the question: the input has ended.
-    code, out = edit("file.write_text('mine')", "")
-    (file,) = (tmp_path / "editing").iterdir()
-    assert (code, f"your text is in {file}\n" in out, file.read_text()) == (130, True, "mine")
-
-
-@pytest.mark.slow
-def test_editor_that_fails_leaves_no_file(etcd: Server, edit: Edit, tmp_path: Path) -> None:
-    code, out = edit("sys.exit(1)")
-    assert (code, "Editing failed\nset the EDITOR environment variable\n" in out) == (1, True)
-    assert not [*(tmp_path / "editing").iterdir()]
-
-
-def test_binary_value_is_not_opened(etcd: Server, edit: Edit) -> None:
-    etcd.client.put("k", b"\x00\xff")
-    code, out = edit("sys.exit(1)")
-    assert (code, out) == (1, "Error: the value of k is binary\nwrite it with: put KEY < FILE\n")
+@pytest.mark.parametrize(
+    "flags", ["--user=root", "--user=root:p:w", "--user=team:ann --password=p:w"]
+)
+def test_edit_logs_in_with_at_most_one_prompt(user, monkeypatch, flags: str) -> None:
+    passwords = ["p:w"]
+    monkeypatch.setattr("pyetcd.ctl.settings.ask_password", lambda _: passwords.pop())
+    with Server() as user.etcd:
+        user.etcd.client.user_add("team:ann", "p:w")
+        user.etcd.client.user_grant_role("team:ann", "root")
+        gateway.enable_auth(user.etcd.url, "p:w")
+        assert user.edit("v", flags=flags.split()) == 0
 
 
 @pytest.mark.parametrize(

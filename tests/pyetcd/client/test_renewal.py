@@ -36,11 +36,13 @@ class Members:
         self.started_at = self.now()
         self.requests = self.in_flight = self.most_in_flight = 0
         self.ttl = TTL
+        # When each request was sent, and to which member
+        self.sent: list[tuple[float, int]] = []
         self.tasks: list[asyncio.Task[None]] = []
 
-    def keep(self) -> Renewal:
+    def keep(self, ttl: int = TTL) -> Renewal:
         renewal = Renewal()
-        renewal.start(self.now(), TTL)
+        renewal.start(self.now(), ttl)
         self.tasks.append(asyncio.create_task(renewal.run(self.renewals, self.renew)))
         return renewal
 
@@ -50,6 +52,7 @@ class Members:
         self.most_in_flight = max(self.most_in_flight, self.in_flight)
         try:
             number, sent_at = int(url[-1]), self.now() - self.started_at
+            self.sent.append((sent_at, number))
             if self.works(number, sent_at) and self.works(number, sent_at + self.latency):
                 await asyncio.sleep(self.latency)
                 return self.ttl
@@ -146,14 +149,61 @@ async def test_only_first_attempts_with_time_to_spare_may_be_delayed(
     assert all(renewal.seconds_left > TTL - 3 for renewal in renewals)
 
 
+@pytest.mark.parametrize("ttl", [3, TTL])
 @virtual
-async def test_overlapping_renewals_of_healthy_leases_are_not_retried(monkeypatch):
+async def test_overlapping_renewals_of_healthy_leases_are_not_retried(monkeypatch, ttl):
     members = Members(monkeypatch, 3)
-    for _ in range(200):
-        members.keep()
+    for _ in range(50):
+        members.keep(ttl)
         await asyncio.sleep(0.02)
-    await asyncio.sleep(TTL / 4 + 0.5)
-    assert members.requests == 200
+    await asyncio.sleep(ttl / 4 + 0.5)
+    assert members.requests == 50
+
+
+@pytest.mark.parametrize("preferred", range(3))
+@pytest.mark.parametrize(("ttl", "grace"), [(2, 0), (4, 0.5), (8, 2), (TTL, ELECTION_SECONDS)])
+@virtual
+async def test_hung_renewal_is_retried_at_each_member_in_turn_after_the_time_it_can_spare(
+    monkeypatch, ttl, grace, preferred
+):
+    members = Members(monkeypatch, 3, lambda _, seconds: seconds < ttl / 3)
+    members.ttl = ttl
+    members.keep(ttl)
+    await asyncio.sleep(ttl / 3)
+    members.endpoints.prefer(f"http://m{preferred}")
+    await asyncio.sleep(ttl)
+    times, numbers = zip(*members.sent[1:], strict=True)
+    assert times[0] == pytest.approx(ttl / 2)
+    assert grace - 0.01 < times[1] - times[0] < grace + 0.21
+    assert numbers[:6] == tuple((preferred + step) % 3 for step in range(6))
+    assert members.in_flight == 0
+
+
+@pytest.mark.parametrize("hangs", [True, False])
+@pytest.mark.parametrize("due_at", [0.3, 0.6, 0.72])
+@virtual
+async def test_other_renewals_follow_a_successful_retry_at_once(monkeypatch, hangs, due_at):
+    """A short lease is due at 0.5 s. The other one is due before it, after it, or in its retry."""
+    members = Members(monkeypatch, 3, lambda number, _: number > 0, hangs=hangs)
+    other = members.keep()
+    await asyncio.sleep(TTL / 4 - due_at)
+    short = members.keep(2)
+    await asyncio.sleep(0.85)
+    assert short.seconds_left > TTL - 1
+    # An attempt that is younger than the retry has not yet shown that its member is slower.
+    assert (other.seconds_left > TTL - 1) != (hangs and due_at > 0.7)
+
+
+@pytest.mark.parametrize(("reported", "expected"), [(1, TTL), (TTL - 1, TTL / 4 + TTL - 1)])
+@virtual
+async def test_renewal_extends_a_lease_as_reported_but_never_shortens_it(
+    monkeypatch, reported, expected
+):
+    members = Members(monkeypatch, 1)
+    members.ttl = reported
+    renewal = members.keep()
+    await asyncio.sleep(TTL / 4 + 0.1)
+    assert renewal.expires_at - members.started_at == pytest.approx(expected)
 
 
 @pytest.mark.slow
@@ -274,6 +324,16 @@ async def test_burst_of_healthy_renewals_stays_on_its_endpoint(monkeypatch):
     await asyncio.sleep(TTL / 4 + 1)
     assert min(renewal.seconds_left for renewal in renewals) > TTL - 1.1
     assert members.endpoints.preferred == "http://m0"
+
+
+@pytest.mark.slow
+@virtual
+async def test_burst_of_renewals_changes_its_endpoint_only_once(monkeypatch):
+    members = Members(monkeypatch, 3, lambda number, _: number > 0, latency=0.09)
+    renewals = [members.keep() for _ in range(500)]
+    await asyncio.sleep(TTL / 4 + ELECTION_SECONDS + 1)
+    assert min(renewal.seconds_left for renewal in renewals) > TTL - 1
+    assert members.endpoints.preferred == "http://m1"
 
 
 @virtual

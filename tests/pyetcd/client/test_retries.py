@@ -11,6 +11,7 @@ from pyetcd.client.errors import Attempt, BadSetting, Closed, Unavailable
 from pyetcd.client.exchange import complete
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import EXPECT, NEEDS_LEADER, NoAnswer
+from pyetcd.protocol import v3_errors
 
 URLS = Ranked(["http://a:1", "http://b:1"])
 WRITE = EndpointRequest("POST", "/v3/kv/put", b"{}")
@@ -83,6 +84,33 @@ def test_request_is_sent_again_exactly_while_that_is_harmless(request_, count):
             assert result.maybe_done or len({url for url, _ in transport.sent}) == count, script
             if result.maybe_done and count > 1:
                 assert not transport.sent[-1][0].startswith(endpoints.preferred), script
+
+
+@pytest.mark.parametrize("status", [500, 503, 504])
+def test_write_fails_over_only_after_an_error_that_proves_it_was_not_started(monkeypatch, status):
+    proofs = {
+        "etcdserver: no leader",
+        "etcdserver: too many requests",
+        "etcdserver: rpc not supported for learner",
+        "there is no connection available",
+        "raft proposal dropped",
+    }
+    others = {
+        *(row[1] for row in vars(v3_errors).values() if isinstance(row, tuple)),
+        "etcdserver: request timed out, possibly due to previous leader failure",
+        "etcdserver: request timed out, possibly due to connection lost",
+        "etcdserver: request timed out, because there is no leader",
+        "etcdserver: server stopped",
+        "etcdserver: request cancelled",
+        "context canceled",
+    }
+    for message in proofs | others:
+        answer = Answer(status, json.dumps({"message": message}).encode())
+        monkeypatch.setitem(OUTCOMES, "error", answer)
+        transport = Scripted("error")
+        with suppress(Unavailable):
+            complete(Endpoints(URLS, transport=transport).send(WRITE))
+        assert ("done" in transport.outcomes) == (message in proofs), message
 
 
 def test_password_follows_a_redirect_only_to_an_endpoint():

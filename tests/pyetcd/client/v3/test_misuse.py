@@ -133,7 +133,6 @@ def test_expired_timeout_still_tries_once(etcd: Server) -> None:
         (lambda client: client.mapping("", on_change="no"), "on_change must be a function"),
         (lambda client: client.mapping("", on_change=asyncio.sleep), "use AsyncClient"),
         (lambda client: client.mapping("", on_change=generator), "on_change is a generator"),
-        (lambda client: client.stm(generator), "stm is a generator function"),
         (lambda client: client.stm(print, conditions=[Get("a")]), "must be a list of Compare"),
         (lambda client: client.semaphore("s", 0), "limit must be a whole number of at least 1"),
         (lambda client: client.lock("l", lease="5").__enter__(), "a Lease or its ID, not '5'"),

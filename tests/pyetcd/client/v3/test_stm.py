@@ -323,3 +323,8 @@ async def test_conditions_also_guard_a_function_that_only_reads(async_client: As
 def test_every_condition_must_be_a_comparison(client: Client) -> None:
     with pytest.raises(TypeError, match="conditions must be a list of Compare"):
         client.stm(lambda stm: None, conditions=[Compare("k", "version", "==", 0), True])
+
+
+def test_generator_function_is_rejected_because_it_would_never_run(client: Client) -> None:
+    with pytest.raises(TypeError, match="stm is a generator function"):
+        client.stm(lambda stm: (yield stm))

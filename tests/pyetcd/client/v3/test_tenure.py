@@ -1,6 +1,8 @@
 """How the loss of a lease or lock interrupts the block that relies on it."""
 
 import asyncio
+import pickle
+from contextlib import suppress
 
 import pytest
 
@@ -9,21 +11,54 @@ from pyetcd.client.v3.tenure import Tenure
 from tests.support.virtual_time import virtual
 
 
-@pytest.mark.parametrize("is_cancelled", [False, True])
+@pytest.mark.parametrize("earlier", [0, 1])
+@pytest.mark.parametrize("simultaneous", [0, 1])
+@pytest.mark.parametrize("reaction", ["raises", "ignores", "withdraws"])
 @virtual
-async def test_loss_does_not_mask_a_simultaneous_cancellation(is_cancelled: bool) -> None:
+async def test_loss_masks_no_other_cancellation(earlier, simultaneous, reaction) -> None:
     async def hold() -> None:
+        if earlier:
+            task.cancel()
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(0)
         with tenure.interrupting(1):
-            await asyncio.Event().wait()
+            try:
+                await asyncio.Event().wait()
+            except asyncio.CancelledError:
+                if reaction == "raises" or simultaneous:
+                    raise
+                if reaction == "withdraws":
+                    task.uncancel()
 
     tenure = Tenure()
     task = asyncio.create_task(hold())
     await asyncio.sleep(1)
     tenure.end()
-    if is_cancelled:
+    if simultaneous:
         task.cancel()
-    with pytest.raises(asyncio.CancelledError if is_cancelled else LeaseLost):
-        await task
+    await asyncio.wait([task])
+    assert (task.cancelled(), task.cancelling()) == (simultaneous, earlier + simultaneous)
+    if not simultaneous:
+        assert isinstance(task.exception(), LeaseLost) == (reaction == "raises")
+
+
+@virtual
+async def test_end_notifies_each_waiter_and_each_open_block_once() -> None:
+    tenure, notified = Tenure(), []
+    waiter = asyncio.create_task(tenure.wait())
+    with tenure.on_end(lambda: notified.append("outer")):
+        with tenure.on_end(lambda: notified.append("finished")):
+            await asyncio.sleep(1)
+        with tenure.on_end(lambda: notified.append("inner")):
+            assert not waiter.done()
+            tenure.end()
+            tenure.end()
+    await waiter
+    assert notified == ["outer", "inner"]
+
+
+def test_loss_can_be_sent_to_another_process() -> None:
+    assert pickle.loads(pickle.dumps(LeaseLost(lease_id=7))).lease_id == 7
 
 
 @virtual

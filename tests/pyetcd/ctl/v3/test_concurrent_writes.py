@@ -1,13 +1,16 @@
 """Commands that read before they write never lose what another client writes in between."""
 
+from itertools import count, product
 from pathlib import Path
 
 import click
 import pytest
 
+from pyetcd.client import Put
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3 import copies
-from tests.pyetcd.other_writes import OLD, SEQUENCES, write_all
+from pyetcd.ctl.v3.connection import ClusterClient
+from tests.pyetcd.other_writes import NEW, OLD, SEQUENCES, write_all
 
 pytestmark = pytest.mark.slow
 
@@ -38,6 +41,61 @@ def test_move_fails_if_a_source_or_a_target_has_changed(etcd, monkeypatch, key):
             assert (status, [kv.key for kv in final]) == (0, ["/b/1", "/b/3"]), writes
         else:
             assert (status, final) == (1, after), writes
+
+
+def run_with_write(etcd, line, position, key, value):
+    """Run a command, and write a key before the request with this position.
+
+    Returns the exit code, or None if the command makes fewer requests.
+    """
+    call, positions = ClusterClient.call, count()
+
+    async def interfere(*arguments, **options):
+        if next(positions) == position:
+            write_all(etcd.client, key, value)
+        return await call(*arguments, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ClusterClient, "call", interfere)
+        status = run(["--endpoints", etcd.url, *line.split()])
+    return status if next(positions) > position else None
+
+
+@pytest.mark.parametrize(
+    ("command", "key"),
+    [
+        *product(["mv", "mv --overwrite"], ["a/1", "a/2", "a/4"]),
+        *product(["mv", "cp"], ["b/1", "b/3", "b/4"]),
+        ("mv", "unrelated"),
+    ],
+)
+def test_write_survives_at_any_point_of_a_copy_in_batches(etcd, monkeypatch, command, key):
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 2)
+    for position in count(1):
+        etcd.client.delete_prefix("")
+        etcd.client.txn([], [Put(f"a/{name}", OLD) for name in "134"])
+        status = run_with_write(etcd, f"{command} --prefix a/ b/", position, key, NEW)
+        if status is None:
+            assert position > 3
+            break
+        assert etcd.client.get_value(key) == NEW, position
+        assert all(etcd.client.get(f"a/{name}") or etcd.client.get(f"b/{name}") for name in "134")
+        assert status == 0 or key != "unrelated"
+
+
+def test_write_survives_at_any_point_of_an_undelete(etcd):
+    for position in count():
+        write_all(etcd.client, "k", OLD, None)
+        if run_with_write(etcd, "undelete k", position, "k", NEW) is None:
+            assert (position > 1, etcd.client.get_value("k")) == (True, OLD)
+            break
+        assert etcd.client.get_value("k") == NEW, position
+
+
+def test_preview_shows_sources_and_targets_at_the_same_revision(etcd, capsys):
+    etcd.client.put("a", OLD)
+    assert run_with_write(etcd, "cp a b --overwrite --dry-run", 1, "b", NEW) == 0
+    assert capsys.readouterr().out == "create b\n"
 
 
 @pytest.mark.parametrize("initial", [OLD, None])

@@ -3,8 +3,6 @@
 import pytest
 
 from pyetcd.ctl.v3.mirror.changes import Changes, Progress, Step, joined
-from pyetcd.ctl.v3.transactions import nested
-from pyetcd.protocol.messages.rpc import PutRequest, RequestOp
 
 
 def step(revision: int, changes: Changes) -> Step:
@@ -27,25 +25,6 @@ def test_steps_with_the_same_key_or_large_values_are_not_merged() -> None:
     assert joined_revisions(step(1, {b"a": b"1"}), step(2, {b"a": None}), step(3, {})) == [1, 3]
     large = bytes(600_000)
     assert joined_revisions(step(1, {b"a": large}), step(2, {b"b": large})) == [1, 2]
-
-
-@pytest.mark.parametrize("count", [0, 7, 8, 12])
-def test_operations_are_nested_if_they_exceed_the_limit(count: int) -> None:
-    operations = [RequestOp(request_put=PutRequest(b"%d" % number)) for number in range(count)]
-    found = nested(operations, 8)
-    assert found is not None
-    if count < 8:
-        assert found == operations
-    else:
-        parts = [operation.request_txn.success for operation in found if operation.request_txn]
-        assert [operation for part in parts for operation in part] == operations
-        # As etcd counts them, with one more operation for the progress
-        assert max(map(len, parts)) + len(found) + 1 <= 8
-
-
-def test_too_many_operations_do_not_fit_even_if_nested() -> None:
-    assert nested([RequestOp()] * 13, 8) is None
-    assert nested([RequestOp()] * 2, 2) is None
 
 
 def test_progress_is_saved_as_json() -> None:

@@ -8,6 +8,7 @@ import resource
 import shlex
 import signal
 from collections.abc import Callable
+from itertools import combinations
 from pathlib import Path
 from typing import TypeAlias
 
@@ -313,6 +314,9 @@ def test_new_export_is_private_and_has_the_requested_format(etcd, ctl, tmp_path:
         ("/app/a", "mv /app/a /old/", "/old/a"),
         ("user:1 user:2", "mv --prefix user: account:", "account:1 account:2"),
         ("job1 job2", "mv --prefix job task", "task1 task2"),
+        ("/app", "mv --prefix /app /old/", "/old/app"),
+        ("a", "mv a a.old", "a.old"),
+        ("a/1", "cp --prefix a/ a/old/", "a/1 a/old/1"),
         ("a/1 a/3 b/2", "mv --prefix a/ b/", "b/1 b/2 b/3"),
     ],
 )
@@ -324,7 +328,23 @@ def test_moved_or_copied_folder_stays_a_folder(
     code, output = ctl(*line.split())
     assert code == (0 if expected else 128), output
     assert [*values(etcd.client)] == sorted((expected or keys).split())
-    assert ("Warning" in output) == ("job" in line)
+    warning = 'Warning: the prefix is not a folder, so this takes "job1" to "task1"\n'
+    assert ("Warning" in output) == output.endswith(warning) == ("job" in line)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["cp", "mv"])
+def test_nothing_is_copied_if_any_target_exists(etcd, ctl, command: str) -> None:
+    for existing in combinations(("b/0", "b/1", "b/2", "b/3", "b/4"), 2):
+        etcd.client.delete_prefix("")
+        etcd.client.txn([], [Put(key, key) for key in ("a/1", "a/3", *existing)])
+        expected = values(etcd.client)
+        if is_free := {"b/1", "b/3"}.isdisjoint(existing):
+            expected |= {"b/1": b"a/1", "b/3": b"a/3"}
+            if command == "mv":
+                del expected["a/1"], expected["a/3"]
+        code, _ = ctl(command, "--prefix", "a/", "b/")
+        assert (code == 0, values(etcd.client)) == (is_free, expected)
 
 
 @pytest.mark.parametrize(
@@ -332,6 +352,10 @@ def test_moved_or_copied_folder_stays_a_folder(
     [
         ("cp --prefix /a/ /b/ --overwrite", "change /b/x\n-old\n+1\ncreate /b/y\n+2\n"),
         ("mv /a/y /c", "create /c\n+2\ndelete /a/y\n-2\n"),
+        (
+            "mv --prefix /a/ /b/ --overwrite",
+            "change /b/x\n-old\n+1\ncreate /b/y\n+2\ndelete /a/x\n-1\ndelete /a/y\n-2\n",
+        ),
         ("import FILE --strip-prefix /prod --prefix /b", "change /b/x\n-old\n+3\n"),
     ],
 )

@@ -46,12 +46,10 @@ class RevocationList:
     def extend(self, added: Entries, copies: Sequence[Path] = ()) -> None:
         """Add entries, and those of other copies. The list is signed again only if necessary."""
         draft, entries = self._draft, dict(added)
-        for path in filter(draft.is_edited, (*copies, self.path)):
+        for path in (*copies, self.path):
             entries |= self._read(path)
-            if draft.was_generated(path):
+            if draft.is_edited(path) and draft.was_generated(path):
                 draft.note(f"{path} has been edited; its entries are kept in {self.path}.")
-        for path in (*filter(draft.is_stale, copies), self.path):
-            entries |= self._read(path)
         # Members look up the serial numbers of a certificate's issuers too.
         for certificate in self.authority.trusted:
             entries.pop(serial_of(certificate), None)

@@ -2,7 +2,7 @@
 
 import shutil
 import subprocess
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -10,6 +10,7 @@ from cryptography import x509
 
 from pyetcd.deployment import authority
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.revocation import read_entries
 from tests.pyetcd.deployment import company
 from tests.pyetcd.deployment.clusters import (
     ADMIN,
@@ -244,12 +245,17 @@ def test_revocation_survives_the_loss_of_files(lost: str) -> None:
     assert ("Only a CA rotation" in init("list")) == lost.startswith("everything")
 
 
-def test_damaged_list_is_reported_until_it_is_deleted() -> None:
+@pytest.mark.parametrize("path", [NODE1 / "crl.pem", ADMIN / "peer-crl.pem"], ids=str)
+def test_damaged_list_is_reported_and_deleting_it_lifts_no_revocation(path: Path) -> None:
     create()
-    (NODE1 / "crl.pem").write_text("nothing")
-    assert f"{NODE1 / 'crl.pem'} is not a valid CRL" in refusal("revoke", "app")
-    (NODE1 / "crl.pem").unlink()
+    crl = ClusterFolder(CLUSTER).credentials.lists[path.name]
+    append(path, crl.signed({7: datetime.now(UTC)}, []).decode())
+    change(ClusterFolder.generate)
+    path.write_text("nothing")
+    assert f"{path} is not a valid CRL" in refusal("revoke", "app")
+    path.unlink()
     init("revoke", "app")
+    assert 7 in read_entries((NODE1 / path.name).read_bytes())
 
 
 def test_member_that_reads_another_list_is_pointed_out() -> None:

@@ -1,11 +1,13 @@
 """A takeover loses nothing at any step. `tests/cluster/test_takeover.py` uses real etcd."""
 
 import errno
+import fcntl
 import os
 import shutil
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import bcrypt
 import pytest
@@ -16,18 +18,25 @@ from pyetcd.backup.takeover import take_over
 from pyetcd.config import Config, parse
 from pyetcd.member.bootstrap import BootstrapError
 from pyetcd.member.member import storage_of
-from pyetcd.protocol.messages.auth_service import AuthUserAddRequest
+from pyetcd.protocol.messages.auth_service import (
+    AuthEnableRequest,
+    AuthUserAddRequest,
+    AuthUserGrantRoleRequest,
+)
 from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
 from pyetcd.protocol.messages.storage import LogEntry, LoggedRequest, LogMetadata, MemberChange
 from pyetcd.server.memory.plan import plan_for
+from pyetcd.server.startup.data_dir import UNFINISHED
 from pyetcd.v3.store import Store
 from tests.pyetcd.backup.etcd_files import (
     ENTRY,
     METADATA,
     digests,
     entries,
+    node,
     write_database,
     write_log,
+    write_v2_snapshot,
 )
 
 MEMORY = plan_for(1 << 32)
@@ -40,8 +49,8 @@ def config_of(directory: Path, *flags: str) -> Config:
     return parse(list(flags), {"ETCD_TAKE_OVER_DATA_DIR": "true"})
 
 
-def etcd_member(directory: Path, *flags: str, changes=((ADD, 7),), request=LOGGED) -> Config:
-    """Write the files of member 7, with one key in its database and a request only in its log."""
+def etcd_member(directory: Path, *flags: str, changes=((ADD, 7),), requests=(LOGGED,)) -> Config:
+    """Write the files of member 7, with one key in its database and requests only in its log."""
     config = config_of(directory, *flags)
     store = Store()
     store.put(PutRequest(b"saved", bytes(2000)))
@@ -49,9 +58,24 @@ def etcd_member(directory: Path, *flags: str, changes=((ADD, 7),), request=LOGGE
     records = [(METADATA, LogMetadata(7).encode())]
     for index, change in enumerate(changes, start=1):
         records.append((ENTRY, LogEntry(1, 1, index, MemberChange(*change).encode()).encode()))
-    log = write_log(config.data_dir, records + entries(request, first=len(changes) + 1))
+    log = write_log(config.data_dir, records + entries(*requests, first=len(changes) + 1))
+    (log.parent / "0.tmp").write_bytes(b"preallocated")
+    (config.member_dir / "snap" / "db.tmp").write_bytes(b"left by a defragmentation")
     log.parent.rename(config.wal_dir)
     return config
+
+
+@pytest.fixture(params=[False, True], ids=["one directory", "wal-dir"])
+def config(request: pytest.FixtureRequest, tmp_path: Path) -> Config:
+    return etcd_member(tmp_path, *[f"--wal-dir={tmp_path}/wal"] * request.param)
+
+
+def roots(config: Config) -> list[Path]:
+    return sorted(config.data_dir.parent.iterdir())
+
+
+def is_private(directory: Path) -> bool:
+    return directory.stat().st_mode & 0o777 == 0o700
 
 
 def assert_converted(config: Config) -> None:
@@ -59,6 +83,8 @@ def assert_converted(config: Config) -> None:
     found = store.range(RangeRequest(b"\0", b"\0")).kvs
     assert [(kv.key, kv.mod_revision) for kv in found] == [(b"logged", 3), (b"saved", 2)]
     assert store.revision == 3
+    notice = "pyetcd has taken over this directory. Keep this file, which locks out etcd.\n"
+    assert (config.member_dir / "snap" / "db").read_text() == notice
 
 
 def assert_refused(config: Config, reason: str, memory=MEMORY) -> None:
@@ -111,6 +137,7 @@ def test_takeover_continues_after_a_failure_at_any_step(
             break
         is_locked_out = (config.member_dir / "snap" / "db").read_bytes().startswith(b"pyetcd")
         assert is_locked_out or before.items() <= digests(root).items()
+        assert all(map(is_private, root.rglob(".takeover")))
         outcomes.add(is_locked_out)
         take_over(replace(config, takes_over_data_dir=not is_locked_out), MEMORY)
         assert_converted(config)
@@ -128,8 +155,16 @@ def test_flag_changes_nothing_without_data_of_etcd(tmp_path: Path, caplog) -> No
     config = etcd_member(tmp_path)
     take_over(config, MEMORY)
     converted = digests(tmp_path)
+    caplog.clear()
     take_over(config, MEMORY)
-    assert digests(tmp_path) == converted
+    assert (digests(tmp_path), caplog.text) == (converted, "")
+
+
+def test_nothing_is_converted_without_the_flag(config: Config, tmp_path: Path) -> None:
+    (config.data_dir / ".takeover").mkdir()
+    before = digests(tmp_path)
+    take_over(replace(config, takes_over_data_dir=False), MEMORY)
+    assert digests(tmp_path) == before
 
 
 @pytest.mark.parametrize(
@@ -153,37 +188,97 @@ def test_data_above_the_quota_is_refused_until_it_is_raised(tmp_path: Path) -> N
     assert_converted(config)
 
 
+@pytest.mark.slow
+def test_quota_covers_both_apis_and_is_the_one_that_the_member_will_have(tmp_path: Path) -> None:
+    trial, config = members = [etcd_member(tmp_path / name) for name in ("trial", "real")]
+    cluster, keys = node(members=node(**{"7": node()})), node(key=node("é" * 1000))
+    for member in members:
+        write_v2_snapshot(member.data_dir, 1, 1, _0=cluster, _1=keys)
+    take_over(trial, MEMORY)
+    converted = read_member(storage_of(trial))
+    size, overcounted = converted.v2.size + converted.v3.size, converted.v2.overcounted_size
+    assert overcounted
+    small = plan_for(16_000)
+    assert_refused(config, f"quota of {small.capacity + overcounted};", small)
+    assert_refused(replace(config, quota_bytes=size - 1), f"its {size} bytes")
+    take_over(replace(config, quota_bytes=size), MEMORY)
+    assert_converted(config)
+
+
 def test_forgotten_wal_dir_is_refused(tmp_path: Path) -> None:
     etcd_member(tmp_path, f"--wal-dir={tmp_path}/wal")
     assert_refused(config_of(tmp_path), "set --wal-dir")
 
 
-def test_earlier_original_is_never_overwritten(tmp_path: Path) -> None:
-    config = etcd_member(tmp_path)
-    write_log(config.data_dir / "etcd-original", [])
-    assert_refused(config, "move it away")
+@pytest.mark.slow
+def test_earlier_original_is_never_overwritten(config: Config) -> None:
+    for root in roots(config):
+        earlier = write_log(root / "etcd-original", [])
+        assert_refused(config, "move it away")
+        earlier.unlink()
+    take_over(config, MEMORY)
+    assert_converted(config)
 
 
-def test_etcd_that_runs_during_the_conversion_keeps_its_data(tmp_path: Path, monkeypatch) -> None:
-    config = etcd_member(tmp_path)
-    before, create_members = digests(tmp_path), takeover.create_members
+@pytest.mark.slow
+@pytest.mark.parametrize("step", ["read_etcd_member", "create_members"])
+@pytest.mark.parametrize("action", ["locks", "logs", "saves"])
+def test_etcd_that_runs_during_the_conversion_keeps_its_data(
+    config: Config, tmp_path: Path, step: str, action: str
+) -> None:
+    before, function = digests(tmp_path), getattr(takeover, step)
+    (log,) = config.wal_dir.glob("*.wal")
 
-    def create_while_etcd_writes(*args, **options):
-        os.utime(next(config.wal_dir.glob("*.wal")), (1, 1))
-        return create_members(*args, **options)
+    def run_and_start_etcd(*args, **options):
+        result = function(*args, **options)
+        if action == "locks":
+            fcntl.flock(file, fcntl.LOCK_EX)
+        else:
+            os.utime(log if action == "logs" else config.member_dir / "snap" / "db", (1, 1))
+        return result
 
-    monkeypatch.setattr(takeover, "create_members", create_while_etcd_writes)
+    with log.open() as file, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(takeover, step, run_and_start_etcd)
+        with pytest.raises(BootstrapError, match=r"has just changed it|a running member"):
+            take_over(config, MEMORY)
+    assert before.items() <= digests(tmp_path).items()
+    assert not any(tmp_path.rglob(".takeover"))
+    take_over(config, MEMORY)
+    assert_converted(config)
+
+
+@pytest.mark.slow
+def test_slower_of_two_takeovers_leaves_the_result_of_the_other(
+    config: Config, tmp_path: Path, monkeypatch
+) -> None:
+    converted = {}
+
+    def let_the_other_finish(storage, **options):
+        monkeypatch.undo()
+        take_over(config, MEMORY)
+        converted.update(digests(tmp_path))
+        return takeover.lock_storage(storage, **options)
+
+    monkeypatch.setattr(takeover, "lock_storage", let_the_other_finish)
     with pytest.raises(BootstrapError, match="has just changed it"):
         take_over(config, MEMORY)
-    assert before.items() <= digests(tmp_path).items()
+    assert digests(tmp_path) == converted
 
 
-def test_password_that_only_the_log_of_etcd_3_4_has_is_kept(tmp_path: Path) -> None:
-    request = LoggedRequest(auth_user_add=AuthUserAddRequest("anna", "secret"))
-    config = etcd_member(tmp_path, request=request)
+def test_authentication_that_only_the_log_of_etcd_3_4_has_is_kept(tmp_path: Path, caplog) -> None:
+    requests = (
+        LoggedRequest(auth_user_add=AuthUserAddRequest("root", "secret")),
+        LoggedRequest(auth_user_grant_role=AuthUserGrantRoleRequest("root", "root")),
+        LoggedRequest(auth_enable=AuthEnableRequest()),
+    )
+    config = etcd_member(tmp_path, requests=requests)
     take_over(config, MEMORY)
-    stored = read_member(storage_of(config)).v3.auth.password_hash("anna") or ""
+    member = read_member(storage_of(config))
+    stored = member.v3.auth.password_hash("root") or ""
     assert bcrypt.checkpw(b"secret", stored.encode())
+    assert stored.split("$")[2] == "04"
+    assert (member.v3.auth.enabled, member.v2.auth.enabled) == (True, True)
+    assert "the v2 API has no data, so it now admits only root" in caplog.text
 
 
 def test_committed_takeover_is_not_finished_without_its_wal_dir(tmp_path: Path) -> None:
@@ -194,3 +289,93 @@ def test_committed_takeover_is_not_finished_without_its_wal_dir(tmp_path: Path) 
     assert_refused(config_of(tmp_path), "set --wal-dir")
     take_over(config, MEMORY)
     assert_converted(config)
+
+
+@pytest.mark.slow
+def test_original_is_complete_and_private_and_the_log_says_where_it_is(
+    config: Config, tmp_path: Path, caplog
+) -> None:
+    before = digests(tmp_path)
+    take_over(config, MEMORY)
+    after = digests(tmp_path)
+    kept = {name.replace("etcd-original/", ""): after[name] for name in after if "original" in name}
+    assert kept == before
+    assert all(is_private((tmp_path / name).parent) for name in after if "original" in name)
+    assert before.items().isdisjoint(after.items())
+    for root in roots(config):
+        assert is_private(root / "etcd-original")
+        assert str(root / "etcd-original") in caplog.text
+
+
+@pytest.mark.slow
+def test_no_file_leaves_a_log_directory_that_is_a_mount_point(config: Config, monkeypatch) -> None:
+    monkeypatch.setattr(Path, "is_mount", lambda path: path == config.wal_dir)
+    take_over(config, MEMORY)
+    assert_converted(config)
+    assert any(config.wal_dir.glob("etcd-original/*.wal"))
+
+
+@pytest.mark.parametrize("file", [None, "named"])
+def test_failed_write_names_its_file_or_else_the_directories(config: Config, monkeypatch, file):
+    monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.ENOSPC, "full", file)))
+    with pytest.raises(OSError, match="full") as caught:
+        take_over(config, MEMORY)
+    assert caught.value.filename == (file or " or ".join(map(str, roots(config))))
+
+
+class Flushes:
+    """Tracks which files and directories a power failure could revert."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._durable = {path.stat().st_ino: self._state(path) for path in root.rglob("*")}
+
+    def flush(self, descriptor: int) -> None:
+        self._durable[os.stat(descriptor).st_ino] = self._state(descriptor)
+
+    def missing(self) -> list[Path]:
+        return [
+            path
+            for path in self._root.rglob("*")
+            if path.name != "LOCK" and self._durable.get(path.stat().st_ino) != self._state(path)
+        ]
+
+    @staticmethod
+    def _state(file: Path | int) -> object:
+        if not os.path.isdir(file):
+            return os.stat(file).st_size
+        # It does no harm if these vanish or come back.
+        ignored = ("LOCK", UNFINISHED)
+        return {
+            entry.name: entry.inode() for entry in os.scandir(file) if entry.name not in ignored
+        }
+
+
+@pytest.mark.slow
+def test_each_step_is_durable_before_the_next_one_begins(
+    config: Config, tmp_path: Path, monkeypatch
+) -> None:
+    flushes = Flushes(tmp_path)
+    # What was not durable when an operation first changed a directory outside the staging area
+    missing: dict[object, list[Path]] = {}
+
+    def observed(function):
+        def call(*paths, **options):
+            if ".takeover" not in paths[-1].parent.parts:
+                # The staging areas may vanish in any order.
+                is_cleanup = paths[0].name == ".takeover"
+                missing.setdefault((function, is_cleanup or paths[0].parent), flushes.missing())
+            return function(*paths, **options)
+
+        return call
+
+    for name in ("fsync", "fdatasync"):
+        monkeypatch.setattr(os, name, flushes.flush)
+    for owner, name in ((Path, "replace"), (Path, "unlink"), (Path, "rename"), (shutil, "rmtree")):
+        monkeypatch.setattr(owner, name, observed(getattr(owner, name)))
+    take_over(config, MEMORY)
+    monkeypatch.undo()
+    at_commit, *later = missing.values()
+    assert at_commit == []
+    assert len(later) == 5 + len(roots(config))
+    assert [path for paths in later for path in paths if ".takeover" not in path.parts] == []

@@ -3,6 +3,7 @@
 import errno
 import fcntl
 import os
+import signal
 import sys
 
 import pytest
@@ -70,13 +71,28 @@ def test_failure_to_truncate_still_removes_and_closes_the_file(large, monkeypatc
 
 
 def test_descriptor_that_frees_the_pieces_is_writable_and_holds_no_lease(large, monkeypatch):
-    states = set()
+    # Opening must neither wait for another's lease, nor follow a link that has just appeared.
+    states, flags = set(), os.O_NONBLOCK | os.O_NOFOLLOW
 
     def truncate(descriptor, _):
-        mode = fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE
+        mode = fcntl.fcntl(descriptor, fcntl.F_GETFL) & (os.O_ACCMODE | flags)
         lease = fcntl.fcntl(descriptor, fcntl.F_GETLEASE)
         states.add((mode, lease))
 
     monkeypatch.setattr(os, "ftruncate", truncate)
     DiskFiles().remove(large)
-    assert states == {(os.O_WRONLY, fcntl.F_UNLCK)}
+    assert states == {(os.O_WRONLY | flags, fcntl.F_UNLCK)}
+
+
+def test_broken_lease_would_send_a_harmless_signal(large, monkeypatch):
+    signals, control = set(), fcntl.fcntl
+
+    def observe(descriptor, *arguments):
+        result = control(descriptor, *arguments)
+        if control(descriptor, fcntl.F_GETLEASE) != fcntl.F_UNLCK:
+            signals.add(control(descriptor, fcntl.F_GETSIG))
+        return result
+
+    monkeypatch.setattr(fcntl, "fcntl", observe)
+    DiskFiles().remove(large)
+    assert signals == {signal.SIGURG}

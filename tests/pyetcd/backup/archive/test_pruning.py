@@ -1,6 +1,6 @@
 """Wherever its change files lie, pruning and eviction keep what a restore needs."""
 
-from itertools import product
+from itertools import combinations_with_replacement, product
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -9,7 +9,7 @@ import pytest
 from pyetcd.backup.archive.catalog import History, Listing
 from pyetcd.backup.archive.changes import Position
 from pyetcd.backup.archive.eviction import Inventory
-from pyetcd.backup.archive.retention import prune
+from pyetcd.backup.archive.retention import prune, unneeded_changes
 from pyetcd.config.backups import BackupConfig
 from tests.pyetcd.backup.archive.sample_backups import backup, change_name, changed
 from tests.pyetcd.backup.archive.simulated import Storage
@@ -53,6 +53,27 @@ def test_prune_keeps_exactly_the_entries_after_the_oldest_recent_backup(recent, 
         }
         kept = {*history[-max(recent, days) :], *needed.values()}
         assert storage.content.keys() == {*needed, *(saved.name.file for saved in kept)}
+
+
+@pytest.mark.parametrize("position", range(4))
+def test_file_is_needed_exactly_if_it_has_an_entry_that_a_kept_backup_lacks(position):
+    other = backup(1).name
+    files = {
+        f"{other.folder}/{change_name(first, last)}": range(first, last + 1)
+        for first, last in combinations_with_replacement(range(1, 11), 2)
+    }
+    for flags, own_entries in product(product((False, True), repeat=4), range(4)):
+        history = daily(has_changes=flags)
+        kept, *later = history[position:]
+        reach = kept.index + own_entries
+        own = [f"{kept.name.folder}/{change_name(kept.index, reach)}"]
+        end = next((saved.index for saved in later if saved.summary.has_changes), 10)
+        lacking = {*range(reach + 1, end + 1)} if flags[position] else set()
+        sizes, is_all = unneeded_changes(
+            stored(history, [*files, *own]), other, history, [kept.name]
+        )
+        assert sizes.keys() == {path for path in files if lacking.isdisjoint(files[path])}
+        assert is_all == (not lacking)
 
 
 @pytest.mark.parametrize("recent", [0, 9])

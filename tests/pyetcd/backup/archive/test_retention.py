@@ -132,9 +132,11 @@ def test_summary_lists_the_changes_that_exist_and_are_retained(
     first, second, new = (changed(backup(at), position=Position(at, 1)) for at in (10, 20, 30))
     history, plans = (
         [first, changed(second, kept_changes=earlier)],
-        [Plan(second, [], Position(reach, 1), None)],
+        [Plan(first, [], Position(10, 1), None), Plan(second, [], Position(reach, 1), None)],
     )
-    assert kept_changes(history, new, plans, BackupConfig(Path(), 1, max_files), math.inf) == kept
+    config = BackupConfig(Path(), 1, max_files)
+    for known in (plans, plans[1:]):
+        assert kept_changes(history, new, known, config, math.inf) == kept
 
 
 @pytest.mark.parametrize("is_only_copy", [True, False])

@@ -3,6 +3,7 @@
 import re
 from collections import defaultdict
 from dataclasses import replace
+from itertools import combinations_with_replacement, permutations, product
 
 import pytest
 
@@ -10,7 +11,15 @@ from pyetcd.client.v3.admin import Member
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.cluster import Probe, View
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired
-from pyetcd.deployment.apply.plan import Survey, is_needed, is_up, make_plan
+from pyetcd.deployment.apply.plan import (
+    Action,
+    Step,
+    Survey,
+    is_abandoned,
+    is_needed,
+    is_up,
+    make_plan,
+)
 from pyetcd.deployment.apply.remote import Installed, Service
 from pyetcd.deployment.authority import SERVER, KeyPair
 from pyetcd.deployment.draft import digest
@@ -119,6 +128,14 @@ class Situation:
         return [str(step) for step in make_plan(self.survey)]
 
 
+def refusal(survey: Survey, **options: bool) -> str:
+    try:
+        make_plan(survey, **options)
+    except InitError as error:
+        return str(error)
+    return ""
+
+
 @pytest.mark.parametrize(
     ("situation", "plan"),
     [
@@ -154,6 +171,14 @@ class Situation:
         (Situation("a b c", "a bx c"), "update c, update a, move b, uninstall b"),
         (Situation("a b c", "a bx c").stop("b").hide("b"), "update c, update a, move b"),
         (Situation("a b c", "a bx c").hide("bx"), "update c, update a"),
+        (Situation("a b c", "a bx cy"), "update a, move b, move c, uninstall b, uninstall c"),
+        # The machine has only changed its address.
+        (
+            Situation("a b c", "a bx c").hide("b").change("bx", has_data=True),
+            "update c, update a, move b",
+        ),
+        (Situation("a b c", "a bx c").stop("b c"), "start b, start c, update a"),
+        (Situation("a b c", "a b d").hide("b d"), "update a"),
         (Situation().register("bx"), "register b"),
         (Situation().register("bx").stop("b"), "move b"),
         (Situation().register("bx").set(), "move b, restart c, restart a"),
@@ -204,7 +229,6 @@ def test_a_restart_that_would_cost_the_quorum_needs_permission(
         (Situation("a b c", "a bx c").hide("b"), "b is still running on its old machine"),
         (Situation("a b c d", "a bx c").hide("b"), "b is still running on its old machine"),
         (Situation("a b c", "a bx c").register("by"), "b is still running on its old machine"),
-        (Situation("a").stop("a").change("a", has_data=False), "pass --restore"),
         (Situation("a b c", "ax bx c").stop("a b c").hide("c"), "only c may still have"),
     ],
 )
@@ -227,31 +251,55 @@ def test_a_silent_member_is_restarted_only_if_it_cannot_have_data_elsewhere() ->
             make_plan(survey(situation))
 
 
-def test_new_certificates_are_refused_unless_old_and_new_members_trust_each_other() -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize(("ca", "leaf"), [("ca.pem", "server.pem"), ("peer-ca.pem", "peer.pem")])
+def test_new_certificates_are_refused_unless_old_and_new_members_trust_each_other(ca, leaf) -> None:
     pairs = {name: KeyPair.new_authority(name) for name in "AB"}
+    files = {
+        (trusted, issuer): {
+            ca: b"".join(pairs[name].certificate_pem for name in trusted),
+            leaf: pairs[issuer].issue("a", [SERVER]).certificate_pem,
+        }
+        for trusted in ("A", "AB", "B")
+        for issuer in trusted
+    }
+    for old, new, running, changed in product(files, files, machines("a b"), range(2)):
+        situation = Situation("a b")
+        found = situation.installed[running].files
+        found |= files[old]
+        situation.files |= files[old]
+        survey = situation.survey
+        wanted = situation.files | files[new]
+        survey.desired[changed] = survey.desired[changed]._replace(files=wanted)
+        is_mutual = old[1] in new[0] and new[1] in old[0]
+        assert ("do not work with those that" in refusal(survey)) == (not is_mutual)
+        assert not refusal(survey, allow_downtime=True)
+        # A machine that has lost one of the files gets it back.
+        for lost in (ca, leaf):
+            content = found.pop(lost)
+            assert not refusal(survey)
+            found[lost] = content
+        situation.change(running.name, service=Service())
+        assert "do not work" not in refusal(survey)
 
-    def files(trusted: str, issuer: str) -> dict[str, bytes]:
-        bundle = b"".join(pairs[name].certificate_pem for name in trusted)
-        return {"ca.pem": bundle, "server.pem": pairs[issuer].issue("a", [SERVER]).certificate_pem}
 
-    def plan(old: dict[str, bytes], new: dict[str, bytes]) -> str:
-        situation = Situation("a")
-        situation.installed[situation.current[0]].files.update(old)
-        situation.files |= new
-        return situation.plan()
-
-    assert plan(files("AB", "A"), files("AB", "B")) == "update a"
-    for old, new in ((files("A", "A"), files("AB", "B")), (files("AB", "A"), files("B", "B"))):
-        with pytest.raises(InitError, match="do not work with those that the running members have"):
-            plan(old, new)
-    # A machine that has lost one of the files gets it back.
-    for name, content in files("A", "A").items():
-        assert plan({name: content}, files("A", "A")) == "update a"
-
-
-def test_members_that_restore_automatically_may_start_without_data() -> None:
-    situation = Situation("a").stop("a").change("a", has_data=False)
-    assert situation.set({"ETCD_IF_BACKUPS_EXIST": "restore"}).plan() == "start a"
+@pytest.mark.parametrize("has_served", [False, True])
+def test_a_cluster_that_has_served_starts_only_if_any_member_has_data_or_all_restore(has_served):
+    for states in product(("has data", "empty", "restores", "unreachable"), repeat=2):
+        situation = Situation("a b").stop("a b")
+        survey, hidden = situation.survey._replace(has_served=has_served), []
+        for desired, name, state in zip(survey.desired, "ab", states, strict=True):
+            situation.change(name, has_data=state == "has data")
+            if state == "restores":
+                desired.variables["ETCD_IF_BACKUPS_EXIST"] = "restore"
+            elif state == "unreachable":
+                situation.hide(name)
+                hidden.append(name)
+        problem = refusal(survey, allow_downtime=True)
+        if has_served and "has data" not in states and {*states} != {"restores"}:
+            assert (f"only {', '.join(hidden)} may" if hidden else "pass --restore") in problem
+        else:
+            assert not problem
 
 
 def test_a_member_that_the_folder_has_never_listed_is_not_removed() -> None:
@@ -325,6 +373,9 @@ def test_a_step_says_why_if_its_changes_do_not() -> None:
         " started)",
     ]
     assert Situation().stop("b c").set().lines()[-1].endswith("member, which is not serving")
+    assert Situation().set().lines()[-1].endswith("member, which is the leader")
+    assert Situation().block("c").lines() == ["c (c.test): check that the member is up"]
+    assert Situation("a", "a b").stop("a").lines()[-1].endswith("; start the member")
     situation = Situation().set({"ETCD_DATA_DIR": "/new"}).change("b", has_data=False)
     assert "finds no data in /new, so it copies the data" in situation.lines()[0]
     situation = Situation()
@@ -401,3 +452,87 @@ def test_a_member_is_not_up_at_another_address_or_as_a_learner_without_a_leader(
     *voters, learner = survey.view.probes
     view = View((*voters, learner._replace(is_ready=False, leader=0)))
     assert [is_up(desired, view) for desired in survey.desired] == [True, False, True, False]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", range(1, 6))
+def test_restarts_are_refused_exactly_if_the_voters_of_that_moment_have_no_spare(size: int) -> None:
+    kinds = ("up", "stopped", "no ssh", "unlisted", "lost", "lost learner", "lost, unlisted", "new")
+    for others in combinations_with_replacement(kinds, size - 1):
+        states = dict(zip("abcde", ("up", *others), strict=False))
+        situation = Situation(
+            " ".join(name for name in states if states[name] != "new"),
+            " ".join(name for name in states if "unlisted" not in states[name]),
+        ).set()
+        situation.members = [
+            replace(member, is_learner="learner" in states[member.name])
+            for member in situation.members
+        ]
+        for name, state in states.items():
+            if state.startswith(("stopped", "lost")):
+                situation.stop(name)
+            if state.startswith(("no ssh", "lost")):
+                situation.hide(name)
+        if (survey := situation.survey).view.is_serving:
+            # By then, stopped and new members are up, and the lost, unlisted ones are gone.
+            working = sum("lost" not in state for state in others)
+            has_spare = working > 1 + others.count("lost")
+            assert bool(refusal(survey)) == (not has_spare), states
+
+
+def test_a_member_that_is_down_is_started_even_if_the_quorum_has_no_spare() -> None:
+    situation = Situation("a b c d e").stop("c d e").hide("d e")
+    # The members without ssh form the quorum, although they do not respond to this machine.
+    view = View(Situation("a b c d e").survey.view.probes[:2])
+    (step,) = make_plan(situation.survey._replace(view=view))
+    assert (step.action, step.machine.name) == (Action.START, "c")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("restarts", [False, True])
+def test_without_a_quorum_no_member_is_restarted_while_a_running_one_is_silent(restarts) -> None:
+    for states in product(("responds", "silent", "stopped", "lost"), repeat=3):
+        situation = Situation("a b c d", "a b").set(SETTING if restarts else {})
+        for name, state in zip("bcd", states, strict=True):
+            if state == "silent":
+                situation.block(name)
+            elif state != "responds":
+                situation.stop(name).hide(name if state == "lost" else "")
+        survey = situation.survey
+        probes = tuple(probe._replace(is_ready=False) for probe in survey.view.probes)
+        errors = tuple(f"{machine.url(2379)}: refused" for machine in machines("b a"))
+        problem = refusal(survey._replace(view=View(probes, errors)))
+        assert bool(problem) == (restarts and "silent" in states), states
+        assert not problem or f"respond to this machine ({errors[1]}), so" in problem
+
+
+def test_only_a_member_that_is_looking_for_its_cluster_restarts_for_a_new_member_list() -> None:
+    for is_silent, has_data, is_new_list in product((False, True), repeat=3):
+        situation = Situation("a b c", "a b c d" if is_new_list else "")
+        situation.block("b" if is_silent else "").change("b", has_data=has_data)
+        assert ("start b" in situation.plan()) == (is_silent and is_new_list and not has_data)
+
+
+def test_a_former_machine_is_abandoned_only_if_every_other_home_of_its_member_is_reached() -> None:
+    earlier, old, current, listed, _ = homes = machines("cw cx c cy a")
+    survey = Situation("a b c", "a b cy").survey._replace(former=[earlier, old, current])
+    for flags in product((False, True), repeat=len(homes)):
+        reached = {home: EMPTY for home, flag in zip(homes, flags, strict=True) if flag}
+        found = survey._replace(installed=reached)
+        assert is_abandoned(old, found) == (current in reached and listed in reached)
+        assert not is_abandoned(current, found)
+        assert not is_abandoned(old, found._replace(view=View()))
+
+
+def test_each_unlisted_member_is_removed_at_its_current_machine() -> None:
+    survey = Situation("a b cm d", "a b").survey
+    for former in permutations(machines("c cm cx d")):
+        steps = make_plan(survey._replace(former=[*former]))
+        assert [step.machine for step in steps if step.action is Action.REMOVE] == machines("cm d")
+
+
+def test_a_step_tells_whether_it_starts_a_process_and_replaces_the_program() -> None:
+    starting = {action.name for action in Action if Step(action, *machines("a")).starts}
+    assert starting == {"START", "MOVE", "JOIN", "RESTART"}
+    steps = make_plan(Situation().set().change("b", version="").survey)
+    assert [step.machine.name for step in steps if step.builds] == ["b"]

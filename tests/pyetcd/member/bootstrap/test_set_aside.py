@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import os
+import shutil
 from contextlib import ExitStack
 from itertools import product
 from pathlib import Path
@@ -67,6 +68,7 @@ def test_interrupted_move_leaves_no_usable_log(
     create(storage, b"old")
 
     def fail(*_: Path) -> Path:
+        monkeypatch.undo()
         raise OSError(errno.EIO, "input/output error")
 
     monkeypatch.setattr(Path, "rename", fail)
@@ -91,10 +93,20 @@ def test_move_is_durable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
             assert flushed[directory] == set(directory.iterdir())
 
 
-def test_repair_needs_space_for_a_new_copy(tmp_path: Path) -> None:
-    require_space(raft.StorageConfig(tmp_path, segment_bytes=4096))
+@pytest.mark.parametrize("sizes", [(), (5,), (5, 9), (9, 5)])
+def test_repair_needs_space_for_two_snapshots_and_four_segments(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sizes: tuple[int, ...]
+) -> None:
+    storage, usage = raft.StorageConfig(tmp_path, segment_bytes=4096), shutil.disk_usage(tmp_path)
+    storage.snapshot_path.mkdir(parents=True)
+    for number, size in enumerate(sizes):
+        (storage.snapshot_path / f"{number}.snap").write_bytes(bytes(size))
+    free = 2 * max(sizes, default=0) + 4 * 4096
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=free))
+    require_space(storage)
+    free -= 1
     with pytest.raises(BootstrapError, match=r"deleting earlier copies in .*/set-aside"):
-        require_space(raft.StorageConfig(tmp_path, segment_bytes=2**60))
+        require_space(storage)
 
 
 @virtual

@@ -9,11 +9,10 @@ from typing import Any, Final, NamedTuple, cast
 
 from pyetcd import ui
 from pyetcd.base.certificates.tls import Certificates
-from pyetcd.base.parsers.urls import address, is_secure
+from pyetcd.base.parsers.urls import address, is_loopback, is_secure
 from pyetcd.base.system.process import descriptor_limit
 from pyetcd.base.tasks import Tasks
 from pyetcd.config import Config
-from pyetcd.config.flags import DEFAULT_CLIENT_URLS
 from pyetcd.http import Handler, Limits, Listener, Router, bind, cors, not_found
 from pyetcd.http.ports import Port, bind_urls, serve
 from pyetcd.member import pages
@@ -146,17 +145,15 @@ class Listeners:
         """Once the member is ready, log etcd's "serving" lines, which scripts wait for."""
         await self._server.ready.wait()
         urls = self._config.listen_client_urls
-        # Nothing is wrong with the default URLs, which no other machine can reach.
-        is_default = "listen-client-urls" not in self._config.explicit and all(
-            url in DEFAULT_CLIENT_URLS.split(",") for url in urls
-        )
-        if urls and is_default:
-            log.info("serving client traffic insecurely, but only to this machine")
-        level = logging.DEBUG if is_default else logging.INFO
+        # Scripts match the words up to "insecurely", or the whole line of a container.
+        is_local = all(is_loopback(url) for url in urls)
+        remark = ", but only to this machine" if is_local else "; this is strongly discouraged!"
+        if is_local and "listen-client-urls" not in self._config.explicit:
+            urls = urls[:1]  # The other default is only the legacy port.
         for url in urls:
-            text = "securely" if is_secure(url) else "insecurely; this is strongly discouraged!"
+            text = "securely" if is_secure(url) else f"insecurely{remark}"
             fields = {"traffic": "grpc+http", "address": url.partition("://")[2]}
-            log.log(level, "serving client traffic %s", text, extra={"fields": fields})
+            log.info("serving client traffic %s", text, extra={"fields": fields})
 
     def connect_client(self) -> asyncio.Protocol:
         return cast(asyncio.Protocol, self.clients.connect())

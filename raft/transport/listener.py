@@ -166,16 +166,18 @@ class PeerListener:
                 # The start of every transfer is logged, so log every failure too, even a repeat.
                 log.warning("%s", text)
             elif what != "tunnel":  # The dialer logs that, and it is routine when a member fails.
-                self._log_refusal(text)
+                # This member is starting or stopping. The dialer warns if that takes too long.
+                is_routine = what == "connection" and refusal.answer == UNAVAILABLE
+                self._log_refusal(logging.INFO if is_routine else logging.WARNING, text)
             connection.write_answer(refusal.answer, str(refusal))
         await connection.finish(self._local.tuning.stop_seconds)
 
-    def _log_refusal(self, text: str) -> None:
+    def _log_refusal(self, level: int, text: str) -> None:
         if text not in self._logged:
             if len(self._logged) >= _MAX_LOGGED_REFUSALS:
                 self._logged.clear()
             self._logged.add(text)
-            log.warning("%s", text)
+            log.log(level, "%s", text)
 
 
 class _FirstBytes(asyncio.Protocol):

@@ -27,7 +27,7 @@ from raft.transport.tunnel import Via, dial_through
 
 log = logging.getLogger(__name__)
 
-# For this long, a peer that has not opened its port yet is no reason for a warning.
+# For this long, a peer that has never been reached may still be starting, so it causes no warning.
 _STARTUP_SECONDS: Final = 10.0
 
 
@@ -273,10 +273,12 @@ class Peer:
                     hello = self._local.hello(self.peer_id)
                     await greet(connection, url, hello, suspect_certificate=url in suspects)
                 self._working_url = url
+                self._startup_ends_at = 0.0
                 self._last_failure = ""
                 return self.route.add_direct(connection, url).stream
         text = "; ".join(failures[peer_url] for peer_url in urls if peer_url in failures)
-        level = logging.INFO if self._may_be_starting(failures.values()) else logging.WARNING
+        may_be_starting = asyncio.get_running_loop().time() < self._startup_ends_at
+        level = logging.INFO if may_be_starting else logging.WARNING
         if text and (text, level) != (self._last_failure, self._last_level):
             self._last_failure, self._last_level = text, level
             kind = "direct connection" if self.route.via else "connection"
@@ -285,13 +287,6 @@ class Peer:
                 text = text.replace(f"//{credentials}@", "//")
             log.log(level, "no %s with %s: %s", kind, show_id(self.peer_id), text)
         return None
-
-    def _may_be_starting(self, failures: Iterable[str]) -> bool:
-        return (
-            not self._working_url
-            and asyncio.get_running_loop().time() < self._startup_ends_at
-            and all(failure.endswith("connection refused") for failure in failures)
-        )
 
     async def _connect(self, url: str, failures: dict[str, str]) -> tuple[str, Connection]:
         local = self._local
@@ -307,6 +302,8 @@ class Peer:
             # Record unexpected errors too, because `_try_urls` swallows them to keep redialing.
             is_bug = not isinstance(error, PeerRejected | OSError)
             failures[url] = f"dial {url}: {error!r}, which is a bug" if is_bug else str(error)
+            if not isinstance(error, OSError) or "certificate" in failures[url]:
+                self._startup_ends_at = 0.0  # Waiting will not help.
             if isinstance(error, PeerRejected):
                 self._report_rejection(url, error)
             elif isinstance(error, Unanswered):

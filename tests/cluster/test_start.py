@@ -133,8 +133,10 @@ def test_start_logs_the_lines_that_scripts_wait_for(tmp_path: Path):
             for line in (
                 f"published {{Name:{member.name}",
                 "etcdserver: set the initial cluster version to",
+                "listening for peers on",
+                "listening for client requests on",
                 "ready to serve client requests",
-                "serving client traffic insecurely; this is strongly discouraged!",
+                "serving client traffic insecurely",
             ):
                 wait_for(lambda m=member, text=line: text in m.log, 30, f"{member.name}: {line}")
 

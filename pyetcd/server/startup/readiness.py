@@ -29,6 +29,8 @@ log = logging.getLogger(logger_name(__name__))
 PATIENCE_SECONDS: Final = 3.0
 # How often to repeat the warning that explains why there is no leader.
 COMPLAINT_SECONDS: Final = 30.0
+# For this long after the start, a step such as hashing the root password causes no warning.
+SETUP_SECONDS: Final = 10.0
 
 
 class Readiness:
@@ -75,6 +77,9 @@ class Readiness:
         self._complaint: asyncio.TimerHandle | None = None
         # The last warning that was logged, and when to repeat it
         self._last_complaint = "", 0.0
+        # The last `reason` that `_lose_patience` has logged
+        self._logged_reason = ""
+        self._setup_ends_at = 0.0
 
     def start(self, on_caught_up: Callable[[], None]) -> None:
         """Call `on_caught_up` once everything committed before this call has been applied."""
@@ -86,6 +91,7 @@ class Readiness:
                 self._pending.read_index(confirmed)
 
         self._pending.read_index(confirmed)
+        self._setup_ends_at = self._loop.time() + SETUP_SECONDS
         self._timer = self._loop.call_later(PATIENCE_SECONDS, self._lose_patience)
 
     def open(self) -> None:
@@ -170,9 +176,11 @@ class Readiness:
         """Reject requests until the member is ready, and log the reason whenever it changes."""
         if self.is_ready or self._has_ended:
             return
-        reason = f"member {self._member_id:x} does not serve clients yet: {self._missing()}"
-        if self.reason != reason:
-            self.reason = reason
+        missing = self._missing()
+        self.reason = reason = f"member {self._member_id:x} does not serve clients yet: {missing}"
+        is_setting_up = missing == self.obstacle and self._loop.time() < self._setup_ends_at
+        if reason != self._logged_reason and not is_setting_up:
+            self._logged_reason = reason
             self._stop_complaining()
             self._complain()
         is_first = self._refusal is None

@@ -185,7 +185,7 @@ async def test_locked_cluster_waits_until_a_member_has_the_password(tmp_path: Pa
 
 
 @virtual
-async def test_member_that_sets_the_password_says_so(
+async def test_member_that_sets_the_password_warns_only_if_that_takes_long(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(InitialRoot, "_propose", lambda *_: None)
@@ -193,7 +193,9 @@ async def test_member_that_sets_the_password_says_so(
         (machine,) = site.machines
         configure(site, "a", NEW)
         machine.start()
-        assert await site.wait(lambda: "is setting the new cluster's root password" in caplog.text)
+        text = "is setting the new cluster's root password"
+        assert not await site.wait(lambda: text in caplog.text, 9)
+        assert await site.wait(lambda: text in caplog.text)
 
 
 @virtual

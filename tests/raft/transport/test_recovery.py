@@ -9,6 +9,7 @@ from raft.codec import encode_envelopes
 from raft.testing.network import Host, MemoryNetwork
 from raft.transport import Tuning
 from raft.transport.connection import dial
+from raft.transport.handshake import REJECTED, UNAVAILABLE, Hello, Refusal
 from tests.raft.transport.members import Member, cluster, heartbeat, hello, install
 from tests.support.virtual_time import virtual
 
@@ -50,6 +51,47 @@ async def test_peer_that_has_not_started_causes_a_warning_only_after_a_while(
             await asyncio.sleep(seconds)
             failures = [record for record in caplog.records if "no connection" in record.message]
             assert [record.levelname for record in failures] == levels
+
+
+@pytest.mark.parametrize(
+    ("error", "early", "late"),
+    [
+        (Refusal("it has no data", UNAVAILABLE), 0, 1),
+        (OSError("closes the connection"), 0, 1),
+        (Refusal("wrong cluster", REJECTED), 2, 2),
+    ],
+)
+@virtual
+async def test_failed_first_handshake_warns_at_once_only_if_waiting_cannot_help(
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    error: Exception,
+    early: int,
+    late: int,
+) -> None:
+    def fail(*_: object) -> Hello:
+        raise error
+
+    monkeypatch.setattr("raft.transport.transport.decode_hello", fail)
+    caplog.set_level("WARNING", "raft")
+    a, b, _ = pair()
+    async with cluster(a, b, connect=False):
+        a.add(b)
+        for seconds, warnings in ((9, early), (60, late)):
+            await asyncio.sleep(seconds)
+            assert len(caplog.records) == warnings
+
+
+@virtual
+async def test_loss_of_a_peer_that_has_just_started_warns_at_once(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    caplog.set_level("WARNING", "raft")
+    a, b, _ = pair()
+    async with cluster(a, b):
+        await b.transport.stop()
+        await asyncio.sleep(1)
+        assert "no connection with 2" in caplog.text
 
 
 @virtual

@@ -128,6 +128,7 @@ def test_certificate_is_blamed_only_if_connections_keep_closing(
     run: Run, pem: Path, caplog: pytest.LogCaptureFixture, attempts: str, hints: int
 ) -> None:
     """A member that replaces itself refuses its peers, closes its port, and then accepts them."""
+    caplog.set_level("INFO", "raft")
     steps = iter(attempts.split())
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -147,6 +148,7 @@ def test_certificate_is_blamed_only_if_connections_keep_closing(
     run(scenario())
     assert "no connection with 2" in caplog.text
     assert caplog.text.count(HINT) == hints
+    assert all(record.levelname == "WARNING" for record in caplog.records if HINT in record.message)
 
 
 def test_tls_connection_without_a_handshake_is_closed(run: Run, pem: Path) -> None:

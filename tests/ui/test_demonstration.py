@@ -5,6 +5,8 @@ import re
 import pytest
 
 from pyetcd.ctl.main import run
+from pyetcd.testing import Server
+from pyetcd.testing.gateway import call
 from scripts.harness.processes import wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -71,3 +73,46 @@ def test_open_view_fills_and_empties(etcd, page, view):
         empty.wait_for(state="hidden")
     empty.wait_for()
     entry.wait_for(state="detached")
+
+
+def test_open_users_view_fills_and_empties(etcd, page, tmp_path):
+    page.goto(f"{etcd.url}/ui/#/users")
+    empty = page.get_by_text("There are no users")
+    empty.wait_for()
+    call(etcd.url, "auth/user/add", name="alice", options={"no_password": True})
+    call(etcd.url, "auth/role/add", name="readers")
+    for name in ("alice", "readers"):
+        page.get_by_text(name).wait_for()
+    page.screenshot(path=tmp_path / "users.png")
+    call(etcd.url, "auth/user/delete", name="alice")
+    call(etcd.url, "auth/role/delete", role="readers")
+    empty.wait_for()
+    page.get_by_text("readers").wait_for(state="detached")
+
+
+def test_open_watch_view_shows_the_first_key_and_its_deletion(etcd, page, tmp_path):
+    page.goto(f"{etcd.url}/ui/#/watch")
+    page.get_by_text("Waiting for changes").wait_for()
+    etcd.client.put("message", "hello")
+    page.get_by_text("hello").wait_for()
+    etcd.client.delete("message")
+    page.get_by_text("2 changes").wait_for()
+    assert "deleted" in page.locator(".changes li").first.inner_text()
+    page.screenshot(path=tmp_path / "watch.png")
+
+
+def test_open_load_view_fills_and_empties(page, tmp_path, monkeypatch):
+    monkeypatch.setattr("pyetcd.v3.load.WINDOW_SECONDS", 2)
+    with Server() as server:
+        page.goto(f"{server.url}/ui/#/load")
+        table = page.get_by_role("table", name="Key prefixes")
+        empty = table.get_by_text("None in the last minute")
+        empty.wait_for()
+
+        def is_write_shown():
+            server.client.put("app/color", "red")
+            return table.get_by_text("app/").is_visible()
+
+        wait_for(is_write_shown, 60, "the prefix")
+        page.screenshot(path=tmp_path / "load.png")
+        empty.wait_for()

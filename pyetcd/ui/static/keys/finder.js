@@ -1,10 +1,11 @@
 // The left-hand card: the key tree, the search, and the deleted keys.
 
 import { checkbox } from "../dialog.js";
-import { h, replace } from "../dom.js";
+import { h, replace, write } from "../dom.js";
 import { attempt, errorLine } from "../errors.js";
+import { followScan } from "../follow.js";
 import { fromPath, fromText, keys, toPath, toText } from "./names.js";
-import { drawResults } from "./results.js";
+import { createResults } from "./results.js";
 import * as v3 from "./v3.js";
 
 const SEARCH_MILLISECONDS = 150;
@@ -32,7 +33,8 @@ export class Finder {
     "Deleted keys",
   );
   #values = checkbox("Also search values", { onchange: () => this.#updateSoon() });
-  #problem = errorLine();
+  #searchProblem = errorLine();
+  #restoreProblem = errorLine();
   #message = h("p", { className: "muted small", role: "status" });
   #list = h("div", { className: "place" });
   #showsDeleted = false;
@@ -50,7 +52,8 @@ export class Finder {
     this.#search.value = toText(fromPath(path));
     this.#press(kind === "deleted");
     const tabs = h("div", { className: "tabs" }, this.#all, this.#deleted);
-    const parts = [this.#search, this.#values, tabs, this.#problem, this.#message, this.#list];
+    const problems = [this.#searchProblem, this.#restoreProblem];
+    const parts = [this.#search, this.#values, tabs, ...problems, this.#message, this.#list];
     this.element = h("section", { className: "card finder" }, ...parts);
   }
 
@@ -67,31 +70,35 @@ export class Finder {
     this.update();
   }
 
-  // Draws the tree, or searches again.
+  // Draws the tree, or searches again and keeps the results up to date.
   update() {
     this.#leave.abort();
     this.#leave = new AbortController();
     const signal = AbortSignal.any([this.signal, this.#leave.signal]);
-    attempt(this.#problem, () => this.#draw(signal), signal);
-  }
-
-  async #draw(signal) {
     const [text, deleted, values] = [this.#search.value, this.#showsDeleted, this.#values.control.checked];
     this.#values.hidden = !text;
     this.element.classList.toggle("wide", deleted || Boolean(text && values));
     if (!text && !deleted) {
-      this.#message.textContent = "";
+      this.#message.textContent = this.#searchProblem.textContent = "";
       replace(this.#list, this.tree?.element ?? "");
       return;
     }
-    const rows = await v3.search(fromText(text), { deleted, values, signal });
-    const hasV2Keys = this.tree?.sections.length > 1;
-    const limitation = hasV2Keys && !deleted ? " The search does not cover v2 keys." : "";
-    this.#message.textContent = describe(rows.length, text, deleted) + limitation + this.#note;
     const onRestore = deleted ? (deletions) => this.#restore(deletions) : null;
-    const hadFocus = this.#list.querySelector(".list") === document.activeElement;
-    this.#list.replaceChildren(drawResults(rows, { text, onOpen: this.onOpen, onRestore, signal }));
-    if (hadFocus) this.#focusFirst();
+    const results = createResults({ text, onOpen: this.onOpen, onRestore, signal });
+    const read = () => v3.search(fromText(text), { deleted, values, signal });
+    const draw = (rows) => {
+      const hasV2Keys = this.tree?.sections.length > 1;
+      const limitation = hasV2Keys && !deleted ? " The search does not cover v2 keys." : "";
+      write(this.#message, describe(rows.length, text, deleted) + limitation + this.#note);
+      results.show(rows);
+      if (results.element.isConnected) return;
+      const hadFocus = this.#list.querySelector(".list") === document.activeElement;
+      this.#list.replaceChildren(results.element);
+      if (hadFocus) this.#focusFirst();
+    };
+    // If the rows moved just before a click, it would restore the wrong key.
+    const isHeld = () => Boolean(results.element.querySelector("button:hover"));
+    followScan(this.#searchProblem, { read, draw, isHeld, signal });
   }
 
   #updateSoon() {
@@ -114,6 +121,7 @@ export class Finder {
 
   #searchAgain() {
     if (this.signal.aborted) return;
+    this.#restoreProblem.textContent = "";
     this.onQuery();
     this.update();
   }
@@ -130,7 +138,9 @@ export class Finder {
     this.#deleted.setAttribute("aria-pressed", showsDeleted);
   }
 
-  #restore(deletions) {
+  async #restore(deletions) {
+    // New results would replace the progress message.
+    this.#leave.abort();
     const restore = async () => {
       let [left, done, rest] = [0, 0, deletions];
       while (rest.length) {
@@ -141,9 +151,9 @@ export class Finder {
       }
       this.#note = ` ${keys(done - left)} restored.${v3.aboutLeft(left)}`;
       if (deletions.length === 1) this.onOpen(deletions[0].key);
-      this.update();
     };
-    attempt(this.#problem, restore, this.signal);
+    await attempt(this.#restoreProblem, restore, this.signal);
+    this.update();
   }
 
   // Returns more keys from the same deletion, because a search returns only a limited number.

@@ -1,8 +1,9 @@
 // The overview of a folder: its size, its largest children, and actions on all of its keys.
 
 import { ask, changeButton, choice, dangerButton } from "../dialog.js";
-import { h, saveFile } from "../dom.js";
+import { h, replace, saveFile } from "../dom.js";
 import { attempt, errorLine } from "../errors.js";
+import { followScan } from "../follow.js";
 import { drawComparison } from "./compare.js";
 import { FORMATS, writeFile } from "./files.js";
 import { importButton } from "./import.js";
@@ -21,7 +22,7 @@ const ABOUT_SIZES = "Sizes are memory use: the name and current value of each ke
 // Shows a folder, where "" means all keys. `onOpen(child)` is called when a child is chosen, and `onChange` after
 // each change by the user.
 export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
-  const problem = errorLine();
+  const [problem, undoProblem] = [errorLine(), errorLine()];
   const facts = h("p", { className: "muted small", role: "status" }, "Measuring …");
   const bulk = h("div", { className: "content" });
   const largest = h("div", { className: "content" });
@@ -29,16 +30,33 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
   const title = folder ? toText(folder) : `All ${source.name} keys`;
   const afterChange = () => {
     onChange();
-    run(measure);
+    measure();
   };
   const past = source.history ? [drawPast({ folder, signal, onChange: afterChange })] : [];
   if (source.history && folder) past.push(drawComparison({ folder, signal }));
-  root.replaceChildren(h("header", {}, drawTitle(title), buttons), problem, facts, bulk, ...past, largest);
-  const run = (action) => attempt(problem, action, signal);
-  run(measure);
+  root.replaceChildren(h("header", {}, drawTitle(title), buttons), problem, undoProblem, facts, bulk, ...past, largest);
+  let usage;
+  let measuring;
+  measure();
 
-  async function measure() {
-    const usage = await source.usage(folder, signal);
+  // Shows the sizes, followed by `note`, and keeps them up to date.
+  function measure(note = "") {
+    measuring?.abort();
+    measuring = new AbortController();
+    const end = AbortSignal.any([signal, measuring.signal]);
+    let wasEmpty;
+    const draw = (measured) => {
+      usage = measured;
+      facts.textContent = (usage.count ? describe(usage) : "There are no keys here.") + note;
+      // Keep the buttons if possible, because the user may be choosing a file to import.
+      if (wasEmpty !== !usage.count) drawButtons();
+      wasEmpty = !usage.count;
+      drawLargest();
+    };
+    followScan(problem, { read: () => source.usage(folder, end), draw, signal: end });
+  }
+
+  function drawButtons() {
     const watch = h("a", { className: "button reads-all", href: `#/watch/${toPath(folder)}` }, "Watch");
     const onclick = () => askToExport(source, folder, usage.count, signal);
     const save = h("button", { className: "reads-all", onclick }, "Export");
@@ -47,16 +65,18 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
     const rename = renameButton({ key: folder, isFolder: true, place: bulk, onChange: afterChange, onOpen: openCopy });
     const remove = dangerButton("Delete", () => askToDelete(usage.count));
     remove.classList.add("writes-all");
-    facts.textContent = usage.count ? describe(usage) : "There are no keys here.";
     buttons.replaceChildren(
       ...(source.history ? [watch, load] : []),
       ...(usage.count ? [save] : []),
       ...(usage.count && folder && source.history ? [rename] : []),
       ...(usage.count && folder ? [remove] : []),
     );
+  }
+
+  function drawLargest() {
     const rows = usage.largest.map((child) => drawChild(child, usage.size));
     const about = source.history ? h("p", { className: "muted small" }, ABOUT_SIZES) : "";
-    largest.replaceChildren(...(rows.length ? [h("h3", {}, "Largest first"), about, ...rows] : []));
+    replace(largest, ...(rows.length ? [h("h3", {}, "Largest first"), about, ...rows] : []));
   }
 
   function drawChild(child, total) {
@@ -79,6 +99,8 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
 
   async function deleteFolder() {
     const { count, undo } = await source.removeFolder(folder);
+    // A new measurement would remove the Undo button.
+    measuring.abort();
     onChange();
     const restore = async () => {
       button.disabled = true;
@@ -88,10 +110,9 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
       showDone(0);
       const left = await undo(showDone).finally(() => (button.disabled = false));
       onChange();
-      await measure();
-      facts.textContent += aboutLeft(left);
+      measure(aboutLeft(left));
     };
-    const button = changeButton("Undo", () => run(restore), { className: "change primary" });
+    const button = changeButton("Undo", () => attempt(undoProblem, restore, signal), { className: "change primary" });
     buttons.replaceChildren(button);
     facts.textContent = `${keys(count)} deleted.`;
     largest.replaceChildren();

@@ -16,21 +16,27 @@ const EXCERPT_MILLISECONDS = 150;
 // A deleted key has a second line, with the time and the user.
 const DELETED_ROW_PIXELS = 46;
 
-// `rows` are {key, revision, lease, origin}. For deleted keys, the buttons call `onRestore(rows)`; otherwise it
-// is null. Keys whose lease is gone have no button here, because the key's own view asks for confirmation first.
-export function drawResults(rows, { text, onOpen, onRestore, signal }) {
-  const lines = onRestore ? withGroups(rows) : rows;
+// Returns {element, show(rows)}, where `rows` are {key, revision, lease, origin}. For deleted keys, the buttons
+// call `onRestore(rows)`; otherwise it is null. Keys whose lease is gone have no button here, because the key's own
+// view asks for confirmation first.
+export function createResults({ text, onOpen, onRestore, signal }) {
+  let lines = [];
   const parts = text.toLowerCase().split(/[\s*]+/).filter(Boolean);
+  const partsInValue = (key) => parts.filter((part) => !toText(key).toLowerCase().includes(part));
+  // A line keeps its element for as long as it shows the same.
+  const idOf = (line) => (onRestore || partsInValue(line.key).length ? JSON.stringify(line) : line.key);
   const model = {
-    length: lines.length,
+    get length() {
+      return lines.length;
+    },
     *rows(first, last) {
       for (let index = first; index <= Math.min(last, lines.length - 1); index++) {
-        yield [index, { id: index, ...lines[index] }];
+        yield [index, lines[index]];
       }
     },
   };
   const drawValueMatch = (key) => {
-    const inValue = parts.filter((part) => !toText(key).toLowerCase().includes(part));
+    const inValue = partsInValue(key);
     if (!inValue.length) return [];
     const element = h("small", { className: "excerpt" }, "in its value");
     const load = () => element.isConnected && showExcerpt(element, key, inValue, signal).catch(ignoreApiError);
@@ -59,7 +65,12 @@ export function drawResults(rows, { text, onOpen, onRestore, signal }) {
   };
   const properties = { role: "listbox", "aria-label": "Keys" };
   const rowPixels = onRestore ? DELETED_ROW_PIXELS : undefined;
-  return new List(model, { create, update: () => {}, choose, rowPixels }, properties).element;
+  const list = new List(model, { create, update: () => {}, choose, rowPixels }, properties);
+  const show = (rows) => {
+    lines = (onRestore ? withGroups(rows) : rows).map((line) => ({ id: idOf(line), ...line }));
+    list.draw();
+  };
+  return { element: list.element, show };
 }
 
 // Shows the first match in the current value of a key, with some text around it.

@@ -80,8 +80,9 @@ _ADVICE: Final[dict[str | int, str]] = {
     "in use by another process": "stop that process, or use another --data-dir",
     "is an old copy": "--initial-cluster-state=auto does that automatically",
     "holds the log of etcd": (
-        "to copy its keys there, see pyetcdctl snapshot restore --help; to convert a single member"
-        " in place, set --take-over-data-dir (ETCD_TAKE_OVER_DATA_DIR=true)"
+        "to convert a single member in place, set --take-over-data-dir"
+        " (ETCD_TAKE_OVER_DATA_DIR=true); to copy its keys to another --data-dir, see pyetcdctl"
+        " snapshot restore --help"
     ),
 }
 

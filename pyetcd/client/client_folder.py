@@ -60,6 +60,18 @@ def explain_skipping() -> str:
     )
 
 
+def check_certificate(path: str) -> None:
+    """Raise BadSetting if `path` is the missing certificate of a client folder."""
+    folder, name = os.path.split(path)
+    is_in_folder = name == CERTIFICATE and os.path.isfile(os.path.join(folder, ENDPOINTS))
+    if is_in_folder and not os.path.lexists(path):
+        raise BadSetting(
+            f"the client certificate {path} does not exist; in a new clone of the administrator's"
+            " folder, run `pyetcd apply` to issue it; otherwise, copy the folder again, or issue"
+            " new certificates with `pyetcd init renew`"
+        )
+
+
 def trust(path: str) -> None:
     """Let pyetcdctl use a folder, as it is now, as the current directory. Raises OSError."""
     record = _record(path)

@@ -137,6 +137,7 @@ class ConnectionSettings:
                 " sudo, or pass --endpoints with your own --cacert, --cert and --key, or set their"
                 " variables, such as ETCDCTL_ENDPOINTS"
             )
+        client_folder.check_certificate(self.cert)
         context = tls_context(ca_file=self.cacert, cert_file=self.cert, key_file=self.key)
         if self.insecure_skip_tls_verify:
             context.check_hostname = False

@@ -351,7 +351,9 @@ def check_format(files: Files, config: StorageConfig) -> None:
         # is therefore corrupt, which will be reported when that file is read.
         _check_snapshots(files, config)
     elif any(head[8:11] == _ETCD for head in heads):
-        raise UnknownFormat(f"{config.wal_path} holds the log of etcd: use another directory")
+        raise UnknownFormat(
+            f"{config.wal_path} holds the log of etcd, which has a different format"
+        )
     else:
         # Prefer magic bytes from another version of this program, which give a more helpful error.
         magic = max(magics, key=lambda magic: magic[:-1] == MAGIC[:-1])

@@ -136,10 +136,11 @@ def cannot_listen(text: str, code: int) -> ListenError:
             "a.etcd is in use by another process; stop that process, or use another --data-dir",
         ),
         (
-            RaftError("a.etcd holds the log of etcd: use another directory"),
-            "a.etcd holds the log of etcd: use another directory; to copy its keys there, see"
-            " pyetcdctl snapshot restore --help; to convert a single member in place, set"
-            " --take-over-data-dir (ETCD_TAKE_OVER_DATA_DIR=true)",
+            RaftError("a.etcd holds the log of etcd"),
+            "a.etcd holds the log of etcd;"
+            " to convert a single member in place, set --take-over-data-dir"
+            " (ETCD_TAKE_OVER_DATA_DIR=true); to copy its keys to another --data-dir, see pyetcdctl"
+            " snapshot restore --help",
         ),
         (RaftError("the log ends too early"), "the log ends too early"),
         (

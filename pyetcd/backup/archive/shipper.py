@@ -117,7 +117,7 @@ class Shipper:
         self.needs_full_backup = False
         # Every write acknowledged before this Unix time is restorable.
         self.covered_until = 0.0
-        self.failures = Failures(f"could not ship changes to {catalog.location}")
+        self.failures = Failures(f"could not ship changes to the backup in {catalog.location}")
 
     async def run(self) -> None:
         """Ship at every interval, and sooner if the buffer fills quickly."""

@@ -146,6 +146,7 @@ def test_system_wide_folder_applies_in_any_other_directory(
 def test_only_an_unreadable_system_wide_key_suggests_sudo(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    (folder / "client.pem").touch()
     shutil.copytree(folder, client_folder.SYSTEM_FOLDER)
     monkeypatch.chdir(folder.parent)
     with pytest.raises(BadSetting, match=CA):  # The file is read, but holds no certificate.
@@ -167,3 +168,12 @@ def test_unusable_folder_is_an_error(
         (folder / ENDPOINTS).write_text(content)
     with pytest.raises(Failed, match=ENDPOINTS):
         complete(Settings())
+
+
+def test_only_a_missing_certificate_of_a_folder_comes_with_advice(folder: Path) -> None:
+    with pytest.raises(BadSetting, match=r"client\.pem does not exist; .*`pyetcd apply`"):
+        Client.from_environment()
+    (folder / "client.pem").write_text("damaged")
+    for path in (folder / "client.pem", folder / "other.pem", folder.parent / "client.pem"):
+        with pytest.raises(BadSetting, match="cannot use the certificate"):
+            Settings(cert=str(path), key=KEY).create_tls_context()

@@ -140,7 +140,7 @@ def contents(directory: Path) -> dict[Path, bytes]:
     [
         (b"raftwal\x01", "has format version 1, but this program reads version 2: run the"),
         (b"raftwal\x09", "has format version 9, but this program reads version 2: run the"),
-        (b"\x04\0\0\0\0\0\0\x84\x08\x04\x10\0", "holds the log of etcd: use another directory"),
+        (b"\x04\0\0\0\0\0\0\x84\x08\x04\x10\0", "holds the log of etcd, which has a different"),
         (b"another program", "was written by another program"),
     ],
 )

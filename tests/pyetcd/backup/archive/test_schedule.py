@@ -108,7 +108,7 @@ def test_short_storage_outage_loses_nothing(caplog: pytest.LogCaptureFixture) ->
             cluster.storage.is_down, down_at = True, cluster.now
             cluster.write(3)
             assert cluster.metric(cluster.leader, COVERED) <= down_at
-            assert caplog.text.count("ship changes to memory: the storage is down") == count
+            assert caplog.text.count("to the backup in memory: the storage is down") == count
             cluster.storage.is_down = False
             assert_all_restorable(cluster)
         assert len(cluster.storage.backups) == 1

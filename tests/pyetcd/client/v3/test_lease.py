@@ -232,6 +232,26 @@ async def test_leaving_the_block_revokes_the_lease_or_warns(
 
 
 @virtual
+async def test_lease_is_no_longer_held_while_its_revocation_is_in_flight(monkeypatch):
+    cluster, seen = Cluster(monkeypatch, "none", "slow"), []
+    async with cluster.client.lease(TTL) as lease:
+        asyncio.get_running_loop().call_later(0.1, lambda: seen.append(lease.is_held))
+    assert seen == [False]
+
+
+@virtual
+async def test_forked_child_neither_holds_nor_ends_the_lease_of_its_parent(monkeypatch):
+    cluster = Cluster(monkeypatch)
+    async with cluster.client.lease(TTL) as lease:
+        await asyncio.sleep(1)
+        with monkeypatch.context() as in_child:
+            in_child.setattr("pyetcd.client.forks.Origin.is_inherited", True)
+            assert (lease.is_held, await lease.revoke()) == (False, False)
+            await cluster.client.close()
+        assert (lease.is_held, cluster.has(lease.id)) == (True, True)
+
+
+@virtual
 async def test_leaving_the_block_reports_a_loss_that_the_client_had_not_noticed(monkeypatch):
     cluster = Cluster(monkeypatch)
     with pytest.raises(LeaseLost) as raised:

@@ -60,6 +60,8 @@ class Cluster:
         for member in self.members:
             member.environment["ETCD_BACKUP_DIR"] = f"s3://{BUCKET}/long-run"
             member.environment["AWS_ACCESS_KEY_ID"] = "revoked"
+            # Otherwise, a new cluster waits until it can see that the bucket is empty.
+            member.environment["ETCD_IF_BACKUPS_EXIST"] = "ignore"
         with s3_server(self.backups.with_name("s3"), S3_PORT, host=address(CLIENTS)):
             yield
         for member in self.members:

@@ -13,6 +13,7 @@ from pyetcd.base.parsers.urls import address, is_loopback, is_secure
 from pyetcd.base.system.process import descriptor_limit
 from pyetcd.base.tasks import Tasks
 from pyetcd.config import Config
+from pyetcd.config.flags import DEFAULT_CLIENT_URLS
 from pyetcd.http import Handler, Limits, Listener, Router, bind, cors, not_found
 from pyetcd.http.ports import Port, bind_urls, serve
 from pyetcd.member import pages
@@ -145,15 +146,19 @@ class Listeners:
         """Once the member is ready, log etcd's "serving" lines, which scripts wait for."""
         await self._server.ready.wait()
         urls = self._config.listen_client_urls
-        # Scripts match the words up to "insecurely", or the whole line of a container.
-        is_local = all(is_loopback(url) for url in urls)
-        remark = ", but only to this machine" if is_local else "; this is strongly discouraged!"
-        if is_local and "listen-client-urls" not in self._config.explicit:
-            urls = urls[:1]  # The other default is only the legacy port.
+        # Nothing is wrong with the default URLs, which no other machine can reach.
+        is_default = "listen-client-urls" not in self._config.explicit and all(
+            url in DEFAULT_CLIENT_URLS.split(",") for url in urls
+        )
+        if urls and is_default:
+            log.info("serving client traffic insecurely, but only to this machine")
+        elif all(map(is_loopback, urls)) and not all(map(is_secure, urls)):
+            log.info("only this machine can connect, so etcd's advice on TLS below does not apply")
+        level = logging.DEBUG if is_default else logging.INFO
         for url in urls:
-            text = "securely" if is_secure(url) else f"insecurely{remark}"
+            text = "securely" if is_secure(url) else "insecurely; this is strongly discouraged!"
             fields = {"traffic": "grpc+http", "address": url.partition("://")[2]}
-            log.info("serving client traffic %s", text, extra={"fields": fields})
+            log.log(level, "serving client traffic %s", text, extra={"fields": fields})
 
     def connect_client(self) -> asyncio.Protocol:
         return cast(asyncio.Protocol, self.clients.connect())

@@ -117,21 +117,18 @@ def test_first_start_logs_details_only_at_debug_level(host: Host) -> None:
     assert [line for line in lines if any(text in line for text in (*details, warning))] == []
     for text in ("etcd Version", "data dir = default.etcd", "/ui/", "elected leader", "ready to"):
         assert text in host.log()
-    with host.running(*PYETCD, "--name=other", "--log-level=debug", until="serving client traffic"):
+    with host.running(*PYETCD, "--name=other", "--log-level=debug", until=warning):
         assert [text for text in details if text not in host.log()] == []
 
 
-@pytest.mark.parametrize(
-    ("other", "remark"),
-    [("127.0.0.2", ", but only to this machine"), ("0.0.0.0", "; this is strongly discouraged!")],
-)
-def test_plaintext_is_discouraged_only_if_other_machines_can_connect(
-    host: Host, other: str, remark: str
+@pytest.mark.parametrize(("other", "is_local"), [("127.0.0.2", True), ("0.0.0.0", False)])
+def test_plaintext_is_called_harmless_unless_other_machines_can_connect(
+    host: Host, other: str, is_local: bool
 ) -> None:
     listen = f"--listen-client-urls=http://localhost:2379,http://{other}:3379"
     advertise = "--advertise-client-urls=http://localhost:2379"
-    with host.running(*PYETCD, listen, advertise, until='"address":"localhost:2379"'):
-        assert f"serving client traffic insecurely{remark}" in host.log()
+    with host.running(*PYETCD, listen, advertise, until="strongly discouraged"):
+        assert ("only this machine can connect" in host.log()) == is_local
 
 
 def test_proxy_skips_only_the_port_that_it_would_open(host: Host) -> None:

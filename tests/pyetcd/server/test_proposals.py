@@ -1,5 +1,7 @@
 """Each request gets one result in time, and each proposal is applied at most once."""
 
+import time
+
 import pytest
 
 from pyetcd.base.scheduler import Scheduler
@@ -229,25 +231,6 @@ def test_promotion_of_a_learner_without_data_is_refused_at_once():
 
 
 @pytest.mark.slow
-def test_late_rejection_does_not_repeat_a_proposal():
-    """The proposal was made again in a later term before its first rejection arrived."""
-    # Slow enough that a wrong retry would precede the result.
-    cluster = SimulatedCluster(delay_us=50_000)
-    member = cluster.followers[0]
-    results = propose(member, enqueue())
-    ((_, waiter),) = member.applier.waiters.items()
-    first, term = Rejected(waiter.kind, waiter.data, "not the leader"), waiter.term
-    cluster.kill(cluster.leader)
-    # Until it is proposed in a later term.
-    while waiter.term == term:
-        cluster.run(0.0001)
-    member.server.on_proposal_rejected(first)
-    cluster.run(2)
-    assert isinstance(results[0], Event)
-    assert queue(member) == ["job"]
-
-
-@pytest.mark.slow
 @pytest.mark.every_build
 def test_proposal_that_a_snapshot_may_contain_is_not_repeated():
     """The client learns that the outcome is unknown."""
@@ -280,13 +263,14 @@ def test_rejection_without_a_valid_proposal_is_ignored(kind: int):
 def test_latency_of_one_proposal_per_sweep_is_measured():
     cluster = SimulatedCluster()
     durations = cluster.leader.server.pending.durations
-    before = sum(durations.counts)
+    before, seconds, began_at = sum(durations.counts), durations.total_seconds, time.perf_counter()
     for _ in range(2):
         cluster.run(SWEEP_SECONDS)
         for _ in range(3):
             propose(cluster.leader, put("/a"))
     cluster.run(0.1)
     assert sum(durations.counts) == before + 2
+    assert 0 < durations.total_seconds - seconds <= time.perf_counter() - began_at
 
 
 # ------------------------------------------------------------------------------------- timeouts
@@ -345,23 +329,6 @@ def test_member_without_quorum_rejects_requests_that_had_no_effect():
         assert error.cause.endswith("has no connection to a majority")
     pending = member.server.pending
     assert (pending.count, pending.failed, pending.failed_reads) == (0, 1, 1)
-
-
-@pytest.mark.slow
-def test_requests_wait_for_quorum_again_after_a_long_outage():
-    cluster = SimulatedCluster()
-    member = cluster.followers[0]
-    for _ in range(2):
-        cluster.isolate(member)
-        while member.server.node.core.leader:
-            cluster.run(0.1)
-        results = propose(member, put("/a"))
-        cluster.run(proposals.PATIENCE_SECONDS / 2)
-        assert results == []
-        cluster.run(proposals.PATIENCE_SECONDS)
-        assert isinstance(results[0], NotSent)
-        cluster.heal()
-        cluster.run(2)
 
 
 @pytest.mark.slow

@@ -61,3 +61,20 @@ def test_pending_write_is_applied_at_most_once_and_its_result_is_true(first, sec
         assert applied.count(name) in possible, name
     assert {"committed", "after step 3"} <= {*applied}
     assert member.server.pending.count == 0
+
+
+@pytest.mark.slow
+def test_write_never_gets_the_result_of_one_from_before_a_restart():
+    cluster = SimulatedCluster()
+    member = cluster.followers[0]
+    for _ in range(30):
+        propose(member, enqueue("old"))
+    cluster.block(cluster.leader, member)
+    cluster.run(0.1)
+    cluster.kill(member)
+    cluster.restart()
+    writes = [propose(cluster.member(member.server.member_id), enqueue("new")) for _ in range(30)]
+    cluster.heal()
+    cluster.run(3)
+    assert queue(cluster.leader) == ["old"] * 30 + ["new"] * 30
+    assert {result.node.value for (result,) in writes} == {"new"}

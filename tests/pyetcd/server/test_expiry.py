@@ -216,3 +216,24 @@ async def test_only_the_leader_syncs_one_at_a_time_and_within_the_limits(seconds
     expiry.stop()
     await asyncio.sleep(1)
     assert (command, pending.propose.call_count) == (Sync(limit), 9)
+
+
+@pytest.mark.sources_only("replaces the parts of a member")
+@pytest.mark.parametrize("earlier_key", [None, 3600])
+@virtual
+async def test_removal_is_proposed_at_the_moment_of_the_expiration(earlier_key):
+    loop = asyncio.get_running_loop()
+    clock = Mock(now=lambda: round(loop.time() * 1e9), idle_seconds=lambda: 0)
+    for seconds in (1, 1.05, 1.2):
+        applier, pending, node = Mock(pending_bump=None), Mock(), Mock()
+        node.leadership.role = "leader"
+        applier.next_expiration.return_value = earlier_key and clock.now() + earlier_key * 10**9
+        expiry = Expiry(applier, pending, node, clock)
+        expiry.start()
+        await asyncio.sleep(1)
+        applier.next_expiration.return_value = clock.now() + round(seconds * 1e9)
+        await asyncio.sleep(seconds - 0.001)
+        assert not pending.propose.called
+        await asyncio.sleep(0.002)
+        assert pending.propose.called
+        expiry.stop()

@@ -1,3 +1,5 @@
+import weakref
+
 import pytest
 
 from pyetcd.protocol.messages.lease import (
@@ -6,16 +8,20 @@ from pyetcd.protocol.messages.lease import (
     LeaseTimeToLiveRequest,
 )
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest
+from pyetcd.protocol.messages.top import TopRequest
 from pyetcd.protocol.v3_errors import (
     LEASE_EXISTS,
     LEASE_TTL_TOO_LARGE,
     NO_LEADER,
     NOT_SENT,
+    TOO_MANY_REQUESTS,
     UNAVAILABLE,
 )
 from pyetcd.v3.store.keys import PAGE_KEYS
+from pyetcd.v3.store.ranges import PAGE_BYTES
 from tests.pyetcd.server.cluster import SimulatedCluster
-from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.clients import Client, RecordedCall
+from tests.pyetcd.v3.services.secured import secured
 
 
 def test_renewals_in_one_iteration_share_a_log_entry():
@@ -73,11 +79,12 @@ def test_renewals_that_require_a_leader_fail_without_one():
     assert other.ended is None
 
 
-def test_lease_without_id_gets_an_unused_one():
+def test_lease_without_id_gets_an_unused_one(monkeypatch):
     cluster = SimulatedCluster(1)
-    client = Client(cluster, cluster.leader)
-    # Both members of the API begin with the same id, because the time is the same.
-    other = Client(cluster, cluster.leader)
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.leader.server, "member_id", 2**64 - 1)
+        # Both begin with the same ID, because the time is the same.
+        client, other = Client(cluster, cluster.leader), Client(cluster, cluster.leader)
     first = client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID
     second = other.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID
     assert 0 < first < second < 2**53
@@ -111,9 +118,9 @@ def test_holders_of_revoked_leases_are_forgotten():
     for lease_id in range(1, 3000):
         client.store.grant_lease(lease_id, 60, now=0)
         service.note_holder(lease_id, "alice", "127.0.0.1:1")
-        if lease_id > 1:
+        if lease_id > 2:
             client.store.revoke_lease(lease_id)
-    assert 1 in service.holders
+    assert {1, 2} <= service.holders.keys()
     assert len(service.holders) < 1500
 
 
@@ -163,11 +170,73 @@ def test_each_stream_of_a_batch_gets_its_response_or_its_error(is_patient):
 
 
 @pytest.mark.slow
-def test_time_to_live_lists_more_keys_than_fit_into_a_page():
+@pytest.mark.parametrize(("count", "size"), [(PAGE_KEYS + 1, 5), (3, PAGE_BYTES // 2)])
+def test_time_to_live_lists_more_than_a_page_if_the_clients_budget_allows(monkeypatch, count, size):
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 1))
-    keys = [b"%05d" % number for number in range(PAGE_KEYS + 1)]
+    keys = [b"%0*d" % (size, number) for number in range(count)]
     for key in keys:
         client.store.leases.attach(key, 1)
-    assert client.ask("Lease.LeaseTimeToLive", LeaseTimeToLiveRequest(1, True)).keys == keys
+    request = LeaseTimeToLiveRequest(1, keys=True)
+    assert client.ask("Lease.LeaseTimeToLive", request).keys == keys
+    without_keys = client.begin("Lease.LeaseTimeToLive", LeaseTimeToLiveRequest(1))
+    monkeypatch.setattr(RecordedCall, "budget_bytes", without_keys.held_bytes)
+    assert client.ask("Lease.LeaseTimeToLive", request) == TOO_MANY_REQUESTS
+    assert client.ask("Lease.LeaseTimeToLive", LeaseTimeToLiveRequest(1)).keys == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lease_id", [0, 1])
+def test_grant_with_an_unknown_outcome_is_not_repeated(lease_id):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.member.process.storage.hangs = True
+    assert client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, lease_id))[0] == UNAVAILABLE
+    client.member.process.storage.hangs = False
+    cluster.run(1)
+    assert len(client.store.leases) == 1
+
+
+@pytest.mark.slow
+def test_only_a_patient_clients_renewal_waits_for_the_quorum_to_return():
+    cluster = SimulatedCluster(3)
+    client = Client(cluster, cluster.followers[0])
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 1))
+    cluster.isolate(client.member)
+    cluster.run(6)
+    (patient, _), (other, _) = streams = [client.open("Lease.LeaseKeepAlive") for _ in range(2)]
+    patient.is_patient = True
+    for _, requests in streams:
+        requests.on_message(LeaseKeepAliveRequest(1))
+    cluster.run(1)
+    cluster.heal()
+    cluster.run(2)
+    assert (len(patient.messages), other.ended) == (1, NOT_SENT)
+
+
+def test_lease_is_attributed_to_the_user_who_last_granted_or_renewed_it():
+    world = secured()
+
+    def holders():
+        return [row.user for row in world.as_root(TopRequest()).clients if row.leases]
+
+    world.as_root(LeaseGrantRequest(60, 1))
+    assert holders() == ["root"]
+    _, requests = world.client.open("Lease.LeaseKeepAlive", token=world.alice)
+    requests.on_message(LeaseKeepAliveRequest(1))
+    world.cluster.run(0.1)
+    assert holders() == ["alice"]
+
+
+@pytest.mark.parametrize("closing", ["on_end", "on_cancel"])
+def test_closed_stream_is_freed(closing):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    call, requests = client.open("Lease.LeaseKeepAlive", hasleader="true")
+    requests.on_message(LeaseKeepAliveRequest(1))
+    getattr(requests, closing)()
+    remains = weakref.ref(call)
+    del call, requests
+    cluster.run(1)
+    assert remains() is None

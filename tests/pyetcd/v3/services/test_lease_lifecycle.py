@@ -5,6 +5,7 @@ from itertools import product
 import pytest
 
 from pyetcd.protocol.messages import lease, rpc
+from scripts.sim import Load
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 from tests.pyetcd.v3.shapes import operation
@@ -95,3 +96,43 @@ def test_keys_expire_with_their_latest_lease_and_never_with_an_earlier_one(first
             for scenario in scenarios.values():
                 scenario.age(STEP_SECONDS)
             check(client, scenarios)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("source", ["log", "own snapshot", "leader's snapshot"])
+def test_recovered_member_expires_each_lease_at_the_same_time_as_the_others(source):
+    load = Load(snapshot_count=1000 if source == "log" else 10)
+    cluster = SimulatedCluster(load=load, catch_up_entries=0, mixed_versions=False)
+    client, member = Client(cluster, cluster.leader), cluster.followers[0]
+    client.ask("Lease.LeaseGrant", lease.LeaseGrantRequest(1000, LASTING))
+    sequences = product(["grant"], ["attach"], EVENTS, ["wait", "renew"], ["wait"])
+    scenarios = {events: Scenario(client, number) for number, events in enumerate(sequences, 1)}
+
+    def happen(step: int) -> None:
+        for events, scenario in scenarios.items():
+            scenario.happen(events[step])
+        cluster.run(0.2)
+
+    def age() -> None:
+        for scenario in scenarios.values():
+            scenario.age(STEP_SECONDS)
+
+    happen(0)
+    happen(1)
+    cluster.run(STEP_SECONDS - 0.4)
+    age()
+    if source == "leader's snapshot":
+        cluster.isolate(member)
+    for step in (2, 3, 4):
+        happen(step)
+        for _ in range(12):
+            client.begin("KV.Put", rpc.PutRequest(b"other"))
+        cluster.run(0.5)
+        if source != "leader's snapshot":
+            cluster.kill(member)
+            cluster.restart()
+            member = cluster.member(member.process.server_id)
+        cluster.heal()
+        cluster.run(STEP_SECONDS - 1)
+        age()
+        check(Client(cluster, member), scenarios)

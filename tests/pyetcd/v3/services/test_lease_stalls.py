@@ -137,12 +137,59 @@ def test_stream_gets_one_response_per_renewal():
     assert call.ended == "OK"
 
 
-def test_lease_with_little_time_left_gets_no_early_response():
+@pytest.mark.parametrize(("ttl", "responses"), [(9, [3]), (10, [])])
+def test_early_response_needs_a_third_of_the_ttl(ttl, responses):
+    cluster = start(1)
+    client = with_lease(cluster, cluster.leader, ttl)
+    cluster.run(ttl - 3.9)
+    stall(cluster)
+    assert renew(client, 3) == responses
+
+
+def test_every_renewal_from_before_a_stall_is_noticed_gets_an_early_response():
     cluster = start(1)
     client = with_lease(cluster, cluster.leader)
-    cluster.run(6)
+    call, requests = client.open("Lease.LeaseKeepAlive")
     stall(cluster)
-    assert renew(client, 3) == []
+    for _ in range(3):
+        requests.on_message(LeaseKeepAliveRequest(LEASE))
+        cluster.run(0.1)
+    assert call.take() == []
+    cluster.run(0.5)
+    assert len(call.take()) == 3
+
+
+def test_late_renewal_does_not_claim_a_lease_that_was_granted_after_it():
+    cluster = start(3)
+    call, requests = Client(cluster, cluster.followers[0]).open("Lease.LeaseKeepAlive")
+    requests.on_message(LeaseKeepAliveRequest(LEASE))
+    cluster.run(0.001)
+    cluster.block(cluster.leader, cluster.followers[0])
+    cluster.run(0.3)
+    # Too little of it will be left for an early response.
+    with_lease(cluster, cluster.leader, ttl=4)
+    cluster.run(2.5)
+    cluster.heal()
+    cluster.run(1)
+    assert [response.TTL for response in call.take()] == [0]
+
+
+def test_grant_keeps_its_deadline_when_a_change_of_permissions_repeats_it(monkeypatch):
+    world = secured()
+    cluster, client = world.cluster, world.client
+    stall(cluster)
+    client.begin("Auth.RoleRevokePermission", REVOCATION, token=world.root)
+    grant = client.begin("Lease.LeaseGrant", LeaseGrantRequest(60, LEASE), token=world.alice)
+    cluster.run(3)
+    client.member.server.after_apply.append(lambda: stall(cluster))
+    stall(cluster, is_stalled=False)
+    cluster.run(2)
+    assert client.store.leases.get(LEASE) is None
+    client.member.server.after_apply.pop()
+    monkeypatch.setattr(Leader, "read_index", lambda *_: None)
+    stall(cluster, is_stalled=False)
+    cluster.run(2.3)
+    assert grant.ended == "OK"
 
 
 def test_member_that_cannot_confirm_its_leader_gives_no_early_response():
@@ -172,18 +219,20 @@ def test_early_response_needs_the_current_permission(monkeypatch, is_revoked):
     assert len(call.take()) == (0 if is_revoked else 1)
 
 
-def test_leader_of_an_earlier_release_allows_no_early_response(monkeypatch):
+@pytest.mark.parametrize(("ttl", "left"), [(10, 6), (3, 1)])
+def test_leader_of_an_earlier_release_allows_no_early_response(monkeypatch, ttl, left):
     monkeypatch.setattr("raft.sim.network.NEWEST_VERSION", 5)
     cluster = start(3)
-    client = with_lease(cluster, cluster.followers[0])
+    client = with_lease(cluster, cluster.followers[0], ttl)
     call, requests = client.open("Lease.LeaseKeepAlive")
     stall(cluster)
+    grant = client.begin("Lease.LeaseGrant", LeaseGrantRequest(ttl, LEASE + 1))
     requests.on_message(LeaseKeepAliveRequest(LEASE))
     cluster.run(4.2)
     assert call.take() == []
     stall(cluster, is_stalled=False)
     cluster.run(0.5)
-    assert [response.TTL for response in call.take()] == [6]
+    assert [response.TTL for response in (*call.take(), *grant.take())] == [left, left]
 
 
 def test_response_of_a_member_that_applies_late_states_the_time_that_is_left():

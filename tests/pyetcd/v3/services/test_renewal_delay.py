@@ -1,10 +1,15 @@
 """Background renewals share a log entry, and no caller that waits is slowed."""
 
+import pickle
+from itertools import product
+
 import pytest
 
 from pyetcd.protocol.messages.lease import LeaseGrantRequest
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, PutRequest
+from pyetcd.protocol.renewals import MAX_DELAY_SECONDS
 from pyetcd.protocol.v3_errors import PERMISSION_REFUSED
+from pyetcd.v3.services.renewal_delay import RecentResponses, delay_seconds
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 from tests.pyetcd.v3.services.secured import REVOCATION, secured
@@ -41,9 +46,9 @@ class Holder:
         raise AssertionError("no response")
 
 
-@pytest.mark.parametrize(
-    ("metadata", "first", "later"),
-    [
+@pytest.mark.slow
+def test_only_known_background_renewals_are_delayed(client):
+    for metadata, first, later in (
         (OURS, 4, 4),
         (GO, 0, 4),
         ({"user-agent": "grpc-java-netty/1.70.0", "hasleader": "true"}, 0, 4),
@@ -52,11 +57,9 @@ class Holder:
         ({"user-agent": "tonic/0.12.3", "hasleader": "true"}, 0, 0),
         ({"user-agent": "grpc-python/1.86.1"}, 0, 0),
         ({}, 0, 0),
-    ],
-)
-def test_only_known_background_renewals_are_delayed(client, metadata, first, later):
-    holder = Holder(client, metadata)
-    assert [holder.delay_after(3) for _ in range(3)] == [first, later, later]
+    ):
+        holder = Holder(client, metadata)
+        assert [holder.delay_after(3) for _ in range(3)] == [first, later, later], metadata
 
 
 @pytest.mark.parametrize(
@@ -89,8 +92,9 @@ def test_waiting_caller_takes_the_delayed_renewals_along(client):
     assert later.delay_after(0) == 4
 
 
-def test_loop_with_the_headers_of_a_library_is_delayed_only_once(client):
-    holders = [Holder(client, GO, 30) for _ in range(5)]
+@pytest.mark.parametrize(("metadata", "is_marked"), [(OURS | GO, True), (GO, False)])
+def test_loop_is_delayed_only_once_unless_its_streams_are_marked(client, metadata, is_marked):
+    holders = [Holder(client, metadata, 30) for _ in range(5)]
     for holder in holders:
         holder.send()
     client.cluster.run(8)
@@ -101,7 +105,7 @@ def test_loop_with_the_headers_of_a_library_is_delayed_only_once(client):
         while len(holder.call.messages) < 2:
             client.cluster.run(0.01)
         waits.append(client.member.server.loop_time() - started)
-    assert [seconds > 0.1 for seconds in waits] == [True, False, False, False, False]
+    assert [seconds > 0.1 for seconds in waits] == [True] + [is_marked] * 4
 
 
 def test_delay_ends_when_the_client_disconnects(client):
@@ -133,3 +137,37 @@ def test_delayed_renewals_survive_a_stall(client):
     client.cluster.run(3.8)
     client.member.process.storage.hangs = True
     assert max(holder.delay_after(2) for _ in range(8)) < 10
+
+
+def test_marked_stream_is_delayed_even_right_after_a_response_on_its_connection(client):
+    marked, library = Holder(client, OURS), Holder(client, GO)
+    client.cluster.run(3)
+    library.send()
+    while not library.call.messages:
+        client.cluster.run(0.01)
+    assert marked.delay_after(0) == 4
+
+
+@pytest.mark.parametrize("ttls", [(4, 6), (6, 4)])
+def test_batch_leaves_when_its_most_urgent_renewal_is_due(client, ttls):
+    first, second = (Holder(client, OURS, ttl) for ttl in ttls)
+    client.cluster.run(1.5)
+    first.send()
+    assert second.delay_after(0.01) == 0
+    assert first.call.messages
+
+
+def test_delay_is_a_tenth_of_the_time_that_a_lease_can_spare():
+    for ttl, tenths in product((2, 3, 5, 10, 60), range(-1, 12)):
+        left = ttl * (tenths / 10)
+        spare = max(left - 2, 0) if 5 <= tenths <= 8 else 0
+        assert delay_seconds(ttl, left) == pytest.approx(min(spare / 10, MAX_DELAY_SECONDS))
+
+
+def test_response_is_recent_for_a_twentieth_of_a_second_and_is_then_forgotten():
+    recent = RecentResponses()
+    for step in range(100):
+        recent.add(str(step), step * 0.02)
+        found = [other for other in range(100) if recent.has(str(other), step * 0.02)]
+        assert found == [*range(step + 1)][-3:]
+    assert len(pickle.dumps(recent)) < 300

@@ -42,15 +42,17 @@ def outcomes(client: Client, txns: list[rpc.TxnRequest]) -> list[Any]:
 @pytest.mark.parametrize("target", rpc.CompareTarget)
 def test_comparison_must_hold_for_every_key_in_its_range(client, target):
     client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 3))
-    for put in ((b"a", b"1"), (b"b", b"2", 3), (b"c", b""), (b"b", b"4", 3)):
+    for put in ((b"a", b"1"), (b"b", b"2", 3), (b"c", b""), (b"b", b"4", 3), (b"x", b"1", 3)):
         client.ask("KV.Put", rpc.PutRequest(*put))
+    client.ask("KV.DeleteRange", rpc.DeleteRangeRequest(b"x"))
     stored = client.ask("KV.Range", rpc.RangeRequest(b"a", b"z")).kvs
     field = FIELDS.get(target.name, target.name.lower())
     operands = [b"", b"1", b"2", b"4", b"5"] if field == "value" else range(7)
     ranges = [(b"a", b"c"), (b"b", b"d"), (b"a", b"z"), (b"x", b"z"), (b"b", b""), (b"x", b"")]
+    ranges += [(b"y", b""), (b"b", b"\0")]
     txns, expected = [], []
     for (key, end), result, operand in product(ranges, rpc.CompareResult, [None, *operands]):
-        kvs = [kv for kv in stored if kv.key == key or key < kv.key < end]
+        kvs = [kv for kv in stored if kv.key == key or key < kv.key < end.replace(b"\0", b"z")]
         values = [getattr(kv, field) for kv in kvs or [KeyValue()]]
         holds = all(OPERATORS[result.name](value, operand or operands[0]) for value in values)
         expected.append(holds and (bool(kvs) or field != "value"))

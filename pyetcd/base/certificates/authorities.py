@@ -20,6 +20,9 @@ class Authorities:
         # Thousands of connections share a few CAs, so each chain is examined only once.
         self._verdicts: dict[tuple[bytes, ...], bool] = {}
 
+    def __contains__(self, certificate: bytes) -> bool:
+        return certificate in self._encoded
+
     def subjects(self) -> dict[str, str]:
         """Return each CA's subject, or "" if it is malformed, by its SHA-256 fingerprint."""
         return {

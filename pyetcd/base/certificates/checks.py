@@ -17,7 +17,7 @@ class Chain(NamedTuple):
 
     # The serial numbers of all certificates that the remote side has sent
     serials: frozenset[int]
-    # The CAs that OpenSSL verified it with, in DER, or the certificate if the CA file contains it
+    # The CAs that OpenSSL verified it with, in DER, and the certificate if the CA file contains it
     issuers: tuple[bytes, ...]
     # Why it is too weak, or ""
     weakness: str

@@ -190,9 +190,11 @@ class _Connection(TrackedTls):
             if fingerprint in context.connections.weak_members:
                 context.log_weak_member(certificate, weakness)
                 weakness = ""
+        # OpenSSL leaves untrusted issuers in the chain of a certificate that is trusted itself.
+        is_listed = verified[0] in (context.connections.checks.authorities or ())
         chain = Chain(
             frozenset(int(details["serialNumber"], 16) for details in sent),
-            _shared(tuple(verified[1:] or verified)),
+            _shared(tuple(verified if is_listed else verified[1:])),
             weakness,
         )
         if self.server_side and self.version() == "TLSv1.2":

@@ -76,3 +76,18 @@ def test_chain_needs_one_trusted_ca_and_no_revoked_certificate(tmp_path, depth, 
             trusted,
             revoked,
         )
+
+
+@pytest.mark.parametrize("is_incoming", [True, False])
+@pytest.mark.parametrize("depth", range(3))
+def test_certificate_in_the_ca_file_needs_no_trusted_issuer(tmp_path, depth, is_incoming):
+    site = Site(tmp_path, depth, is_incoming)
+    site.configure(site.chain[-1])
+    port = Certificates(site.files)
+    assert (earlier := site.connect(port))
+    for trusted in (site.unrelated, *site.chain):
+        site.configure(trusted)
+        port.renew()
+        is_valid = trusted in site.chain
+        assert (site.connect(port) is not None) == is_valid, trusted
+        assert (not port.connections.checks.invalidity(earlier.chain)) == is_valid, trusted

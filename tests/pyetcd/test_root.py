@@ -5,6 +5,7 @@ from base64 import b64encode
 from collections.abc import Callable
 from contextlib import closing
 from http.client import HTTPConnection
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -117,6 +118,30 @@ def test_same_password_invalidates_tokens_but_keeps_watches_open(member: Server)
         assert send(member, "POST", "/v3/kv/put", {"key": "YQ=="}, token)[0] == 401
         assert send(member, "POST", "/v3/kv/put", {"key": "YQ=="}, log_in(member, "old"))[0] == 200
         assert b"events" in watch.readline()
+
+
+@pytest.mark.parametrize("disabled", ["neither", "v2", "v3"])
+def test_administration_needs_root_while_either_api_has_auth(member: Server, disabled: str) -> None:
+    token = log_in(member, "old")
+    v3_change(member, token, "user/add", name="ann", password="pw")
+    for path, body in {
+        "roles/all": {"role": "all", "permissions": {"kv": {"read": ["*"], "write": ["*"]}}},
+        "users/ann": {"user": "ann", "password": "pw", "roles": ["all"]},
+    }.items():
+        assert send(member, "PUT", f"/v2/auth/{path}", body, "root:old")[0] in (200, 201)
+    if disabled == "v2":
+        assert send(member, "DELETE", "/v2/auth/enable", None, "root:old")[0] == 200
+    elif disabled == "v3":
+        v3_change(member, token, "disable")
+    requests = [
+        *product(["POST", "PUT", "DELETE"], ["members", "members/", "members/1"]),
+        *product(["GET", "PUT", "DELETE"], ["auth/users/root", "auth/users/ann", "auth/roles/all"]),
+        *product(["GET"], ["admin/snapshot", "auth/users", "auth/roles"]),
+        *product(["PUT", "DELETE"], ["auth/enable"]),
+    ]
+    senders = ["", "root:pw", "ann:pw", "ann:old"]
+    for (method, path), who in product(requests, senders):
+        assert send(member, method, f"/v2/{path}", {}, who)[0] == 401, (method, path, who)
 
 
 def test_only_root_sets_the_log_level(member: Server) -> None:

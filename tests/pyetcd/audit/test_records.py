@@ -333,6 +333,16 @@ def test_v2_watch_of_a_deleted_user_is_recorded(tmp_path: Path, prefix: str) -> 
             assert member.wait_for(method="GET /v2/keys", outcome="denied")["user"] == "alice"
 
 
+@pytest.mark.slow
+def test_v3_administrator_is_named_in_the_records_of_v2_requests(tmp_path: Path) -> None:
+    with audited(tmp_path) as member:
+        member.secure()
+        member.http("PUT", "/v2/auth/roles/app", {"role": "app"}, basic("root"))
+    for method in ("v2.Login", "PUT /v2/auth/roles"):
+        (record,) = member.records(method=method, outcome="ok")
+        assert (record["user"], record["address"].partition(":")[0]) == ("root", "127.0.0.1")
+
+
 def test_member_without_the_flag_writes_only_notices(tmp_path: Path, caplog) -> None:
     caplog.set_level("INFO", "pyetcd")
     with audited(tmp_path, "--audit-log=false") as member:

@@ -2,9 +2,14 @@
 
 import asyncio
 import threading
-from functools import partial
+from collections.abc import Sequence
+from contextlib import closing
+from itertools import chain, product
 
-from pyetcd.base.passwords import ROUNDS, Bcrypt
+import bcrypt
+import pytest
+
+from pyetcd.base.passwords import ROUNDS, Bcrypt, Requester, hash_and_requester
 
 # etcd 3.4.23 made this hash of "secret".
 OF_ETCD = "$2a$10$CrhU86yQCctTPf7dbiN3ouLRtPqC2/ytvCHsRvm2dlTTbAov5QL6a"
@@ -19,10 +24,10 @@ def hashed(password: bytes, rounds: int = 4) -> str:
     return asyncio.run(run())
 
 
-def is_right(password: bytes, stored: str) -> bool:
+def is_right(password: bytes, stored: str, rounds: int = 4) -> bool:
     async def run() -> bool:
         checked = asyncio.get_running_loop().create_future()
-        Bcrypt().check(password, stored, ("", ""), checked.set_result)
+        Bcrypt(rounds=rounds).check(password, stored, ("", ""), checked.set_result)
         return await checked
 
     return asyncio.run(run())
@@ -53,43 +58,52 @@ def test_malformed_hash_matches_no_password():
         assert not is_right(b"secret", stored)
 
 
-async def order_of(asked: list[tuple[str, str, str]], cancelled: int = -1) -> list[str]:
-    """Start password checks for some addresses and users; return the order in which they end."""
-    passwords, ended, all_ended = Bcrypt(threads=1), [], asyncio.Event()
-
-    def end(name: str, _: bool) -> None:
-        ended.append(name)
-        if len(ended) == len(asked) - (cancelled >= 0):
-            all_ended.set()
-
-    # Keeps the only thread busy until all checks wait.
-    passwords._running = 1
-    cancels = [
-        passwords.check(b"p", "no hash", (address, user), partial(end, name))
-        for name, address, user in asked
-    ]
-    if cancelled >= 0:
-        cancels[cancelled]()
-    passwords._running = 0
-    passwords._start_next()
-    await all_ended.wait()
-    return ended
+async def order_of(requesters: Sequence[Requester], cancelled: int | None = None) -> list[int]:
+    """Queue checks behind a running one, and return their positions in the order of completion."""
+    ended: asyncio.Queue[int] = asyncio.Queue()
+    with closing(Bcrypt(threads=1)) as passwords:
+        passwords.check(b"p", "no hash", ("", ""), lambda _: None)
+        cancels = [
+            passwords.check(b"p", "no hash", requester, lambda _, at=at: ended.put_nowait(at))
+            for at, requester in enumerate(requesters)
+        ]
+        if cancelled is not None:
+            cancels.pop(cancelled)()
+        order = [await ended.get() for _ in cancels]
+        for cancel in cancels:
+            cancel()  # It is too late, which does no harm.
+        return order
 
 
-def test_checks_are_scheduled_fairly_by_address_and_user():
-    asked = [(f"root{n}", "1.1.1.1", "root") for n in range(4)]
-    asked += [("ann", "1.1.1.1", "ann"), ("bob", "2.2.2.2", "root"), ("eve", "2.2.2.2", "root")]
-    order = asyncio.run(order_of(asked))
-    assert order == ["root0", "bob", "ann", "eve", "root1", "root2", "root3"]
+@pytest.mark.asyncio
+async def test_checks_are_scheduled_fairly_by_address_and_user():
+    requesters = [*4 * [("a", "root")], ("a", "ann"), *2 * [("b", "root")]]
+    assert await order_of(requesters) == [0, 5, 4, 6, 1, 2, 3]
 
 
-def test_cancelled_check_is_skipped():
-    asked = [("first", "a", "u"), ("cancelled", "a", "u"), ("last", "a", "u")]
-    assert asyncio.run(order_of(asked, cancelled=1)) == ["first", "last"]
+@pytest.mark.slow
+@pytest.mark.asyncio
+async def test_cancelling_a_check_skips_only_that_one():
+    for *requesters, cancelled in product(*3 * [[("a", "u"), ("a", "v"), ("b", "u")]], range(3)):
+        assert {*await order_of(requesters, cancelled)} == {0, 1, 2} - {cancelled}
 
 
-def test_closing_finishes_the_running_check_and_stops_the_thread():
+@pytest.mark.parametrize("rounds", [4, 12])
+@pytest.mark.parametrize("missing", [None, ""])
+def test_user_without_a_hash_is_checked_at_the_configured_cost(monkeypatch, missing, rounds):
+    """Otherwise, the response time would reveal which users exist."""
+    stored, _ = hash_and_requester(missing, "host:1", "ann")
+    assert not bcrypt.checkpw(b"", stored.replace("$10$", "$04$").encode())  # It is well-formed.
+    costs = []
+    monkeypatch.setattr(bcrypt, "checkpw", lambda _, used: costs.append(used.split(b"$")[2]))
+    is_right(b"", stored, rounds)
+    assert costs == [b"%02d" % rounds]
+
+
+def test_closing_finishes_the_running_check_and_stops_the_thread(monkeypatch):
     passwords, before = Bcrypt(threads=1), set(threading.enumerate())
+    closed = threading.Event()
+    monkeypatch.setattr(bcrypt, "checkpw", lambda *_: closed.wait(20))
 
     async def run() -> set[threading.Thread]:
         running, waiting = (asyncio.get_running_loop().create_future() for _ in range(2))
@@ -97,10 +111,24 @@ def test_closing_finishes_the_running_check_and_stops_the_thread():
             passwords.check(b"p", "no hash", ("", ""), result.set_result)
         started = set(threading.enumerate()) - before
         passwords.close()
-        await asyncio.wait_for(running, 20)
+        closed.set()
+        assert await asyncio.wait_for(running, 20), "closing has blocked the event loop"
         assert not waiting.done()
         return {thread for thread in started if thread.name.startswith("bcrypt")}
 
     (thread,) = asyncio.run(run())
     thread.join(20)
     assert not thread.is_alive()
+
+
+def test_requesters_are_equal_only_for_the_same_ipv4_address_or_ipv6_network():
+    machines = [
+        ["10.0.0.1:1", "10.0.0.1:2", "[::ffff:10.0.0.1]:1"],
+        ["10.0.0.2:1", "[::ffff:10.0.0.2]:1"],
+        ["[2001:db8::1]:1", "[2001:db8::8000:0:0:0]:1"],
+        ["[2001:db8:0:1::1]:1"],
+    ]
+    groups = {}
+    for address in chain(*machines):
+        groups.setdefault(hash_and_requester("hash", address, "ann"), []).append(address)
+    assert [*groups.values()] == machines

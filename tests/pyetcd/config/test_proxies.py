@@ -1,7 +1,10 @@
 """Tests of the flags of `pyetcd gateway` and `pyetcd grpc-proxy`."""
 
+from itertools import combinations
+
 import pytest
 
+from pyetcd.base.certificates.files import TlsFiles
 from pyetcd.config import ConfigError, ShowAndExit
 from pyetcd.config.proxies import Discovery, parse_gateway, parse_grpc_proxy
 
@@ -37,6 +40,21 @@ def test_gateway_has_the_etcd_flags() -> None:
 def test_ineffective_flag_is_reported(words: str, line: str) -> None:
     (note,) = parse_grpc_proxy(["start", *words.split()]).notes
     assert note.text.startswith(line)
+
+
+def test_each_tls_flag_changes_only_its_own_setting_for_connections_to_members() -> None:
+    settings = {
+        "--cacert=a": {"trusted_ca_file": "a"},
+        "--cert=b --key=c": {"client_cert_file": "b", "client_key_file": "c"},
+        "--insecure-skip-tls-verify": {"skips_verification": True},
+        "--allow-weak-certificates": {"allows_weak": True},
+        "--insecure-discovery": {},
+        "--auto-tls": {},
+        "--cert-file=d --key-file=e --trusted-ca-file=f": {},
+    }
+    for first, second in combinations(settings, 2):
+        config = parse_grpc_proxy(f"start {first} {second}".split())
+        assert config.member_tls == TlsFiles(**settings[first], **settings[second])
 
 
 def test_scheme_of_endpoints_follows_the_certificates() -> None:

@@ -166,7 +166,7 @@ def test_certificate_without_a_user_can_only_ask_about_the_cluster(world, row, n
         assert not outcome.shows_user
 
 
-@pytest.mark.parametrize("name", ["", "deleted"])
+@pytest.mark.parametrize("name", ["deleted", ""])
 def test_certificate_without_a_user_passes_the_health_check_of_etcdctl(world, name):
     read = world.call(world.voter, METHODS["KV.Range"], RangeRequest(b"health"), "", name)
     alarms = world.call(world.voter, METHODS["Maintenance.Alarm"], AlarmRequest(), "", name)

@@ -22,11 +22,13 @@ def handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> dict[str, objec
     return dict(shake_hands(server, client)[0].getpeercert() or {})
 
 
-def shake_hands(server: ssl.SSLContext, client: ssl.SSLContext) -> list[ssl.SSLObject]:
+def shake_hands(
+    server: ssl.SSLContext, client: ssl.SSLContext, session: ssl.SSLSession | None = None
+) -> list[ssl.SSLObject]:
     """Like `handshake`, but return the client's and the server's end of the connection."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
-        client.wrap_bio(to_client, to_server, server_hostname="127.0.0.1"),
+        client.wrap_bio(to_client, to_server, server_hostname="127.0.0.1", session=session),
         server.wrap_bio(to_server, to_client, server_side=True),
     ]
     for _ in range(4):

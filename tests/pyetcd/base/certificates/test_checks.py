@@ -59,7 +59,7 @@ def test_repeated_rejection_is_logged_once_per_interval(
     clock = SimpleNamespace()
     monkeypatch.setattr("pyetcd.base.certificates.connections.time", clock)
     counts = []
-    for now in (0, REPEAT_SECONDS - 1, REPEAT_SECONDS + 1):
+    for now in (0, REPEAT_SECONDS - 1, REPEAT_SECONDS):
         clock.monotonic = lambda now=now: now
         context.log_refusal(error, "10.0.0.1:5")
         counts.append(len(caplog.records))

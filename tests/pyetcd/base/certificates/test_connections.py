@@ -223,3 +223,12 @@ async def test_only_open_connections_from_others_count_as_incoming(site: Site) -
             (accepted,) = own.connections.incoming()
         await until(accepted.is_closing, 30)
         assert not list(own.connections.incoming())
+
+
+@pytest.mark.asyncio
+async def test_peer_port_with_a_certificate_serves_nobody_without_tls(site: Site) -> None:
+    async with echo_port(site.member("own", site.new)[0]) as port:
+        reader, writer = await open_stream("127.0.0.1", port, None)
+        with closing(writer), suppress(ConnectionError):
+            writer.write(b"GET / HTTP/1.1\r\n\r\n")
+            assert b"GET" not in await reader.read(100)

@@ -349,7 +349,7 @@ def test_revocation_outlasts_its_list_while_any_ca_behind_it_is_in_use(port: Por
     """The list's signer revokes for another CA. If the port knows neither, any CA may be theirs."""
     names = signer, owner, *roots = ["CN=signer", "CN=owner", "CN=a", "CN=b"]
     name_of = x509.Name.from_rfc4514_string
-    extension = x509.CertificateIssuer([x509.DirectoryName(name_of(owner))])
+    extension = x509.CertificateIssuer(map(x509.DirectoryName, map(name_of, ["CN=alias", owner])))
     content = crl(port.lost, issuer=name_of(signer), entry_extension=extension)
     for known, remaining in product([[], [signer], [owner]], [*names, "CN=new"]):
         saved = port.path.with_name(f"{known} {remaining}")

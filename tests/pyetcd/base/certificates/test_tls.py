@@ -541,6 +541,16 @@ def test_unusable_file_is_reported_with_its_flag(
     assert "\n" not in text
 
 
+def test_file_that_cannot_be_normalized_is_reported_with_its_flag(
+    ca: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cert, key = ca.issue("member")
+    install(cert, Path(cert).read_text().encode("utf-16"))
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    with pytest.raises(TlsError, match=f"--cert-file {cert}: no such file"):
+        Certificates(TlsFiles(cert, key))
+
+
 @pytest.fixture
 def expiring(tmp_path: Path) -> Callable[[datetime.timedelta], tuple[str, str]]:
     """Return a function that writes a certificate with this remaining time, and its key."""

@@ -9,6 +9,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
+from pyetcd.base.certificates.files import TlsFiles
 from pyetcd.base.certificates.tls import Certificates
 from pyetcd.base.certificates.weakness import Weakness, weakness_in, weaknesses_of
 from pyetcd.config import parse
@@ -96,8 +97,12 @@ def test_peer_port_accepts_a_weak_certificate_only_if_a_member_serves_it(
     assert not connects(server=strong, client=stranger)
 
 
-def test_peer_port_accepts_sound_certificates_and_with_the_flag_weak_ones(folder: Path) -> None:
+def test_peer_port_accepts_sound_certificates_and_with_the_flag_weak_ones(
+    folder: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     strong = member(folder, "strong", prefix="peer-")
+    assert connects(server=strong, client=strong)
+    assert not caplog.messages
     assert connects(server=strong, client=member(folder, "rsa1024", prefix="peer-"))
     lenient = member(folder, "strong", "--allow-weak-certificates", prefix="peer-")
     assert connects(server=lenient, client=member(folder, "md5", prefix="peer-"))
@@ -154,3 +159,14 @@ def test_signature_without_a_separate_hash_is_strong(folder: Path) -> None:
     period = model.not_valid_before_utc, model.not_valid_after_utc
     builder = x509.CertificateBuilder(model.issuer, model.subject, key.public_key(), 1, *period)
     assert not weaknesses_of([builder.sign(key, None)])
+
+
+def test_signature_of_a_certificate_in_the_system_trust_store_may_be_weak(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", f"{folder}/sha1.pem")
+    weak, strong = (
+        Certificates(TlsFiles(f"{folder}/{name}.pem", f"{folder}/{name}.key"))
+        for name in ("sha1", "strong")
+    )
+    assert connects(server=weak, client=strong)

@@ -1,6 +1,7 @@
 """Password checks, sessions and permissions."""
 
 import gc
+from itertools import product
 
 import pytest
 
@@ -257,6 +258,7 @@ def test_disconnect_after_check_has_no_effect():
     wire.disconnect()
     world.settle()
     assert status(world, "joe") == 200
+    assert not wire.crashes
 
 
 # -------------------------------------------------------------------------------------- root
@@ -302,3 +304,36 @@ def test_v3_root_controls_members_and_users(has_v2_users):
         assert world.ask("POST", "/v2/members", who=who).status == expected
     assert world.ask("PUT", "/v2/auth/enable").status == 401
     assert status(world, "joe" if has_v2_users else None) == 404
+
+
+# What may happen to an administrator, and the password that then opens the v2 API's administration
+CHANGES = [
+    ([v3.AddUser("other", None)], "old"),
+    ([v3.ChangePassword("ann", hash_of(b"new"))], "new"),
+    ([v3.ChangePassword("ann", "")], None),
+    ([v3.RevokeRole("ann", "root")], None),
+    ([v3.DeleteUser("ann")], None),
+    ([v3.DeleteUser("ann"), v3.AddUser("ann", hash_of(b"old"))], None),
+    ([v3.DeleteUser("ann"), v3.AddUser("ann", None), v3.GrantRole("ann", "root")], None),
+    ([v3.DisableAuth()], "pw-ann"),
+]
+
+
+def test_session_of_a_v3_administrator_follows_every_change_and_opens_no_v2_key():
+    """The v2 API has an administrator of the same name, who is a different user."""
+    for (commands, valid), is_checking in product(CHANGES, [False, True]):
+        world = world_with_joe().with_user("ann", "root")
+        for name in ("root", "ann"):
+            change_auth(world.administrators, v3.AddUser(name, hash_of(b"old")))
+            change_auth(world.administrators, v3.GrantRole(name, "root"))
+        change_auth(world.administrators, v3.EnableAuth())
+        first = world.begin("POST", "/v2/members", who="ann:old")
+        if not is_checking:
+            world.settle()
+        for command in commands:
+            change_auth(world.administrators, command)
+        for password in ("old", "new", "pw-ann", ""):
+            assert status(world, f"ann:{password}") == (404 if password == "pw-ann" else 401)
+            response = world.ask("POST", "/v2/members", who=f"ann:{password}")
+            assert response.status == (201 if password == valid else 401), (commands, password)
+        assert first.response().status == (401 if is_checking and valid != "old" else 201)

@@ -80,3 +80,23 @@ def test_stream_is_closed_instead_of_skipping_events(monkeypatch):
     world.settle()
     response = wire.settle().response()
     assert (response.body.count(b"\n"), response.framing) == (2, "chunked")
+
+
+def test_stream_stops_holding_events_once_its_password_has_been_checked(monkeypatch):
+    monkeypatch.setattr(watch_login, "CAPACITY", 2)
+    world, wire = watching("wait=true&stream=true")
+    write(world.with_user("other"), "one")
+    world.settle()
+    write(world, "two", "three", "four")
+    world.settle()
+    assert b"four" in wire.settle().sent
+
+
+@every_kind
+def test_password_of_a_closed_watch_is_not_checked_again(query):
+    world, wire = watching(query)
+    world.other(DELETION)
+    write(world, "one")
+    wire.disconnect()
+    world.settle()
+    assert world.passwords.checked == [b"pw-joe"]

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from pyetcd.audit.log import AuditLog
+from pyetcd.base.passwords import Passwords
 from pyetcd.config import parse
 from pyetcd.http.budget import WINDOW_BYTES, ConnectionBudget
 from pyetcd.http.outbox import UNREAD_SECONDS
@@ -16,6 +17,7 @@ from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.v3.load import Load
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services import create_tokens, methods
+from pyetcd.v3.services.auth import V2Root
 from pyetcd.v3.services.service import Context
 from pyetcd.v3.transport.call import Receiver
 from scripts.sim.member import SimulatedMember, SlowPasswords
@@ -149,6 +151,9 @@ class Client:
         cluster: SimulatedCluster,
         member: SimulatedMember,
         audit: AuditLog | None = None,
+        *,
+        passwords: Passwords | None = None,
+        v2_root: V2Root | None = None,
         **limits: Any,
     ) -> None:
         self.member = member
@@ -157,10 +162,10 @@ class Client:
         config = replace(parse([], {}), **limits)
         if "quota_bytes" in limits:
             set_quota(member, config.quota_bytes)
-        passwords = SlowPasswords(member.process)
+        passwords = passwords or SlowPasswords(member.process)
         state = member.v3_state
         context = Context(member.server, state, config, create_tokens(member.server, state, config))
-        self.methods = methods(context, passwords, str, None, Load(), audit or AuditLog())
+        self.methods = methods(context, passwords, str, v2_root, Load(), audit or AuditLog())
 
     def begin(
         self, name: str, request: Message, common_name: str = "", **metadata: str

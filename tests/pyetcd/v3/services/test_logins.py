@@ -168,6 +168,27 @@ def test_stream_that_has_outlived_its_token_accepts_only_permitted_watches(world
     assert (call.messages, call.ended) == ([], LOG_IN_AGAIN)
 
 
+@pytest.mark.slow
+def test_stream_that_has_outlived_its_token_adds_watches_without_a_quorum():
+    world = secured(3)
+    call, requests = world.client.open("Watch.Watch", token=world.alice)
+    create(requests)
+    outdate_token(world)
+    world.cluster.isolate(world.client.member)
+    create(requests)
+    assert [response.canceled for response in call.take()] == [False, False]
+
+
+def test_watch_ignores_its_token_while_auth_is_disabled(world: Secured):
+    change(world, {"AuthDisable": api.AuthDisableRequest()})
+    for token in (world.alice, "nonsense"):
+        call, requests = world.client.open("Watch.Watch", token=token)
+        create(requests, b"forbidden")
+        world.cluster.run(0.1)
+        put(world, b"forbidden")
+        assert [len(response.events) for response in call.take()] == [0, 1]
+
+
 def test_login_does_not_outlast_the_watches_of_its_stream(world: Secured):
     call, requests = world.client.open("Watch.Watch", token=world.alice)
     create(requests)

@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.serialization import (
     NoEncryption,
     PrivateFormat,
     PublicFormat,
+    load_pem_public_key,
 )
 
 from pyetcd.base.certificates.contexts import TlsError
@@ -215,3 +216,23 @@ def test_cache_of_verified_tokens_is_bounded(tokens, monkeypatch):
     for user in "abca":
         assert tokens.identify(sign(CLAIMS | {"username": user})).user == user
     assert len(tokens._verified) == 2
+
+
+def test_file_with_both_keys_of_a_pair_is_accepted_as_a_secret(pairs, tmp_path):
+    secret = b"".join(path.read_bytes() for path in pairs["EdDSA"])
+    (tmp_path / "key").write_bytes(secret)
+    assert create("HS384", tmp_path / "key", 60).identify(sign(CLAIMS, secret)) == ("alice", 7)
+
+
+def test_public_key_is_read_in_any_spelling(pairs, tmp_path):
+    private, public = pairs["EdDSA"]
+    token, pem = jwt.encode(CLAIMS, private.read_text(), "EdDSA"), public.read_bytes()
+    for content in (
+        pem.replace(b"\n", b"\r\n"),
+        pem.replace(b"\n", b"\\n"),
+        pem.decode().encode("utf-8-sig"),
+        pem.decode().encode("utf-16"),
+        load_pem_public_key(pem).public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH),
+    ):
+        (tmp_path / "key").write_bytes(content)
+        assert create("EdDSA", None, 60, tmp_path / "key").identify(token) == ("alice", 7)

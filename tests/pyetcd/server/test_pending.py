@@ -376,7 +376,8 @@ async def test_stop_fails_every_request_once_and_leaves_no_timer():
         requests += [member.write(), member.write(kind=CONFIG), member.read()]
         requests += [member.write(1, new_client(), space=QUOTA)]
         await asyncio.sleep(1)
-    happen("rejection", member)
+    for event in ("rejection", "election", "rejection"):
+        happen(event, member)
     member.pending.stop()
     for cause in ("failed", "stopped"):
         member.pending.end(cause)

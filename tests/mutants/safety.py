@@ -1,6 +1,7 @@
 """Mutate the modules in safety.toml, and fail unless each mutant is caught or marked equivalent."""
 
 import argparse
+import math
 import sys
 import tomllib
 from collections import Counter
@@ -18,7 +19,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.mutants.safety", description=__doc__)
     parser.add_argument("--area", action="append", choices=AREAS, help="default: all")
     parser.add_argument("--since", metavar="COMMIT", help="only the lines added since this commit")
-    parser.add_argument("--seconds", type=float, default=30, help="of tests per mutant")
+    parser.add_argument("--seconds", type=float, default=math.inf, help="limit a mutant's tests")
     options = parser.parse_args()
     outcomes: Counter[str] = Counter()
     # pytest can run only once in a process.

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any
 
+import pyetcd.v3.key_files.reading  # noqa: F401  (or virtual time would race its background import)
 from pyetcd.audit.log import AuditLog
 from pyetcd.base.passwords import Passwords
 from pyetcd.config import parse

@@ -27,7 +27,7 @@ READ = rpc.RangeRequest(b"d")
 # The methods that have no key, and that a user without permissions may call
 OPEN = {
     *("Auth.Authenticate", "Auth.AuthStatus", "Cluster.MemberList", "Maintenance.Status"),
-    *("Health.Check", "Health.Watch", "History.Moment", "Candidates.List"),
+    *("Health.Check", "Health.Watch", "History.Moment", "Candidates.List", "KeyFile.Parse"),
     *(f"Browse.{name}" for name in ("Caller", "Children", "Outline", "Usage", "Search")),
 }
 
@@ -158,8 +158,7 @@ def test_user_sees_only_their_own_account_and_roles_and_cannot_change_alarms(wor
 
 def test_all_other_methods_are_denied_unless_they_are_listed_as_open(world):
     for name, row in METHODS.items():
-        # Parsing takes a real thread, for which virtual time would not wait.
-        if not name.startswith(("Lease.", "KeyFile.Parse")):
+        if not name.startswith("Lease."):
             request = filled(row.method.request, flags=True)
             assert denials(world, name, [request]) == [name not in OPEN], name
 

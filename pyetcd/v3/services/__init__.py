@@ -94,7 +94,7 @@ def methods(
         "cluster": ClusterService(context),
         "maintenance": MaintenanceService(context),
         "snapshot": SnapshotService(context),
-        "health": HealthService(server),
+        "health": HealthService(server, context.leader_check),
         "browse": BrowseService(context),
         "key_file": KeyFileService(context),
         "history": HistoryService(context),

@@ -7,6 +7,7 @@ from pyetcd.protocol.messages.health import HealthCheckRequest, HealthCheckRespo
 from pyetcd.protocol.v3_errors import UNKNOWN_SERVICE, V3Error
 from pyetcd.server.server import MemberServer
 from pyetcd.server.serving import GRPC_HEALTH
+from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.transport.call import Call
 
 CHECK_SECONDS: Final = 1.0
@@ -19,8 +20,9 @@ class HealthService:
     every member when the cluster loses quorum.
     """
 
-    def __init__(self, server: MemberServer) -> None:
+    def __init__(self, server: MemberServer, leader_check: LeaderCheck) -> None:
         self._server = server
+        self._leader_check = leader_check
         # The last status sent to each watcher. There can be thousands, so they share one timer.
         self._sent: dict[Call, ServingStatus] = {}
         self._has_timer = False
@@ -32,10 +34,11 @@ class HealthService:
 
     def watch(self, request: HealthCheckRequest, call: Call) -> None:
         """Send the current status, and then each change."""
+        self._leader_check.add(call, partial(self._fail, call))
+        call.on_cancel(partial(self._forget, call))
         if request.service:
             call.send(HealthCheckResponse(ServingStatus.SERVICE_UNKNOWN))
             return
-        call.on_cancel(partial(self._forget, call))
         self._send(call, self.status())
         self._schedule()
 
@@ -49,6 +52,11 @@ class HealthService:
 
     def _forget(self, call: Call) -> None:
         self._sent.pop(call, None)
+        self._leader_check.remove(call)
+
+    def _fail(self, call: Call, error: V3Error) -> None:
+        self._forget(call)
+        call.fail(error)
 
     def _schedule(self) -> None:
         if self._sent and not self._has_timer:

@@ -3,6 +3,7 @@
 import pytest
 
 from pyetcd.protocol.messages.election import LeaderRequest
+from pyetcd.protocol.messages.health import HealthCheckRequest
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, PutRequest
 from pyetcd.protocol.v3_errors import NO_LEADER, V3Error
 from pyetcd.server.serving import BEHIND
@@ -19,6 +20,7 @@ def open_streams(client):
         client.open("Watch.Watch", hasleader="true")[0],
         client.open("Lease.LeaseKeepAlive", hasleader="true")[0],
         client.begin("Election.Observe", LeaderRequest(b"e"), hasleader="true"),
+        client.begin("Health.Watch", HealthCheckRequest(), hasleader="true"),
     ]
 
 
@@ -36,7 +38,7 @@ def test_stream_that_is_opened_during_an_election_survives():
     assert client.member.server.leader == 0
     streams = open_streams(client)
     cluster.run(10)
-    assert [stream.ended for stream in streams] == [None] * 3
+    assert [stream.ended for stream in streams] == [None] * len(streams)
 
 
 def test_other_libraries_calls_wait_for_an_election_but_not_for_an_outage():
@@ -69,9 +71,9 @@ def test_every_outage_closes_the_streams_after_five_election_timeouts(timeout, f
         with pytest.raises(V3Error, match="no leader"):
             client.open("Watch.Watch", hasleader="true")
         cluster.run(2.2 * timeout)
-        assert [stream.ended for stream in streams] == [None] * 4
+        assert [stream.ended for stream in streams] == [None] * len(streams)
         cluster.run(0.8 * timeout)
-        assert [stream.ended for stream in streams] == [NO_LEADER] * 4
+        assert [stream.ended for stream in streams] == [NO_LEADER] * len(streams)
         cluster.heal()
         cluster.restart()
         cluster.run(6 * timeout)

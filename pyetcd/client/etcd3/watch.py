@@ -207,7 +207,7 @@ class WatchMethods(Connection):
             operator.index(start_revision or 0),
             with_previous=prev_kv,
             reconnect_seconds=self.reconnect_seconds,
-            follows_moves=True,
+            follows_moves=self.reconnect_seconds is None,
         )
         # A filter has the same number as the type of event that it omits.
         wanted: set[int] = {*rpc.FilterType} - {*map(rpc.FilterType, filters or ())}

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from pyetcd.client import AsyncClient, Compacted
+from pyetcd.client import AsyncClient, Compacted, etcd3
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.watch_connection import WatchConnection
 from pyetcd.client.v3.witness import RECENT_KEYS
@@ -139,6 +139,19 @@ async def test_new_cluster_id_is_logged_by_an_idle_watch_and_checked_by_a_lock(c
                 with pytest.raises(Compacted):
                     await of_lock.next()
     assert caplog.text.count("a watch continues on cluster") == 1
+
+
+@pytest.mark.parametrize("clusters", ["etcd"], indirect=True)
+async def test_new_cluster_id_ends_the_idle_watch_of_a_program_that_recovers_itself(clusters):
+    align(clusters)
+    blue, green = clusters
+    async with Relay(blue.url) as relay:
+        with etcd3.client(relay.url, reconnect_seconds=60) as client:
+            events, _ = await asyncio.to_thread(client.watch, "k")
+            redirect(relay, green)
+            await write(green, [("k", "green")])
+            with pytest.raises(etcd3.exceptions.ConnectionFailedError):
+                await asyncio.to_thread(next, events)
 
 
 @pytest.fixture

@@ -73,3 +73,9 @@ def test_watch_reconnects_silently(watch, caplog: pytest.LogCaptureFixture) -> N
 def test_watch_exits_if_the_cluster_has_lost_revisions(watch) -> None:
     gateway = ScriptedGateway(CREATED, put("a", 9, "v"), None, CREATED, put("a", 10))
     assert watch(gateway) == (5, "PUT\na\nv\n", MISSED)
+
+
+def test_watch_warns_if_it_continues_on_another_cluster(watch, caplog) -> None:
+    old, new = (CREATED | {"header": {"revision": "4", "cluster_id": id}} for id in "12")
+    assert watch(ScriptedGateway(old, None, new, put("a", 5, "v"), DENIED))[1] == "PUT\na\nv\n"
+    assert "a watch continues on cluster 2" in caplog.text

@@ -64,6 +64,11 @@ class Settings(ConnectionSettings):
             " other members with --endpoints or ETCDCTL_ENDPOINTS"
         )
 
+    def split_advice(self, error: str) -> tuple[str, str]:
+        """Separate `refused_hint` from an error's text, to keep it out of what scripts parse."""
+        text = error.removesuffix(f"\n{self.refused_hint}")
+        return text, "" if text == error else self.refused_hint
+
     def find_user(self) -> tuple[str, str]:
         """Return the user name and password, prompting for the password if it is missing."""
         return self.given_user if self.has_password else (self.user, ask_password("Password: "))

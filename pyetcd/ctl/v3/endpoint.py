@@ -199,9 +199,13 @@ def health(settings: Settings, cluster: bool) -> None:
 
     with ThreadPoolExecutor(_MAX_CHECKS) as threads:
         replies = [*threads.map(check, targets)]
+    advice = ""
+    for position, reply in enumerate(replies):
+        error, advice = settings.split_advice(reply.error)
+        replies[position] = reply._replace(error=error)
     _show_health(settings, replies)
     if any(reply.error for reply in replies):
-        raise failure("unhealthy cluster")
+        raise failure("unhealthy cluster", hint=advice)
 
 
 async def _problem(member: ClusterClient) -> str:

@@ -33,12 +33,13 @@ def status(settings: Settings) -> None:
         raise unsupported(settings.output)
     pages, errors = ask_members(settings, "/rollback", "release", _is_certain)
     page = max(pages, key=_is_certain) if pages else _without_report(errors)
+    page["reason"], advice = settings.split_advice(page["reason"])
     if settings.output == "json":
         show_json(page)
     else:
         click.echo("\n".join(_lines(page)))
     if code := _EXIT_CODES.get(page["status"], _UNKNOWN):
-        raise Failed(code)
+        raise Failed(code, advice and f"{advice}\n")
 
 
 def _is_certain(page: Page) -> bool:

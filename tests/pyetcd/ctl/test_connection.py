@@ -84,16 +84,25 @@ async def test_unreachable_cluster_is_reported_with_reasons(server: FakeMember, 
     assert (outcome.code, outcome.err) == (1, in_one_line)
 
 
-@pytest.mark.parametrize(("api", "command"), [("2", "get a"), ("3", "get a"), ("3", "health")])
-async def test_only_a_refused_default_endpoint_gets_advice(
+@pytest.mark.parametrize(
+    ("api", "command"),
+    [
+        ("2", "get a"),
+        *(("3", command) for command in ("get a", "health", "downgrade status")),
+        *(("3", f"endpoint {name} -w json") for name in ("health", "status")),
+    ],
+)
+@pytest.mark.slow
+async def test_only_a_refused_default_endpoint_gets_advice_and_only_on_stderr(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, api: str, command: str
 ) -> None:
     monkeypatch.setenv("ETCDCTL_API", api)
     monkeypatch.setattr(f"pyetcd.ctl.v{api}.connection.DEFAULT_ENDPOINTS", (DOWN,))
     for flags in ([], [f"--endpoints={DOWN}"]):
         assert await asyncio.to_thread(run, ["--dial-timeout=100ms", *flags, *command.split()])
-        error = capsys.readouterr().err
-        assert REFUSED in error
+        output, error = capsys.readouterr()
+        assert REFUSED in output + error
+        assert "--endpoints" not in output
         assert ("list other members with --endpoints" in error) == (not flags)
 
 

@@ -62,6 +62,15 @@ def test_first_key_appears_and_survives_the_loss_of_each_member(
     page.get_by_role("treeitem", name="old-api").wait_for()
     look("first-v2-key")
 
+    local_cluster.press_ctrl_c()
+    stopped = page.get_by_text("The local cluster has stopped")
+    stopped.wait_for()
+    assert not page.get_by_role("treeitem").count()
+    look("stopped")
+    local_cluster.run()
+    stopped.wait_for(state="hidden")
+    page.get_by_role("treeitem", name="old-api").wait_for()
+
 
 @pytest.mark.parametrize("view", ["leases", "locks"])
 def test_open_view_fills_and_empties(etcd, page, view):

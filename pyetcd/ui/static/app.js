@@ -5,6 +5,7 @@
 import "./alarms.js";
 import { h } from "./dom.js";
 import { hosts } from "./header.js";
+import "./local.js";
 import { canEdit } from "./settings.js";
 import { showHelp } from "./shortcuts.js";
 import * as cluster from "./views/cluster.js";

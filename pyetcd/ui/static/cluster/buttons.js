@@ -50,8 +50,7 @@ export class Buttons {
     // On a phone, the buttons are far below the picture.
     this.#picture.scrollIntoView({ behavior: "smooth", block: "nearest" });
     const response = await fetch(`/members/${name}/${command}`, { method: "POST" }).catch(() => null);
-    if (response === null) this.#error.textContent = "The local cluster has stopped. Run: make run";
-    else if (!response.ok) this.#error.textContent = await response.text();
+    if (response && !response.ok) this.#error.textContent = await response.text();
     await this.#refresh();
   }
 

@@ -55,7 +55,7 @@ export class Verdict {
         // The member has just failed, or runs an earlier release.
       }
     }
-    return unknown("None of the reachable members gives a verdict. They may run an earlier release.");
+    return unknown("No member has reported the cluster's health.");
   }
 
   #draw({ status, summary, issues, facts, links = [], from_init: isFromInit = false }) {

@@ -1,14 +1,30 @@
 """The mutants fit the product. `make mutants` runs them all."""
 
+from inspect import isfunction, signature
+
 import pytest
 
 from tests.mutants.catalogue import MISFITS, MUTANTS, notice
 from tests.mutants.simulations import EXHAUSTIVE, PYETCD, SIMULATIONS
 
 
+class CheckedPatch(pytest.MonkeyPatch):
+    """Raises TypeError if a function's replacement cannot take all of its arguments."""
+
+    def setattr(self, target, name, *value, **options):
+        if value and isfunction(value[0]) and isfunction(original := getattr(target, name)):
+            parameters = signature(original).parameters.values()
+            signature(value[0]).bind(
+                *(None for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD),
+                **{each.name: None for each in parameters if each.kind == each.KEYWORD_ONLY},
+            )
+        super().setattr(target, name, *value, **options)
+
+
 @pytest.mark.parametrize("name", MUTANTS)
-def test_mutant_applies_to_the_current_code(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    MUTANTS[name].inject(monkeypatch)
+def test_mutant_applies_to_the_current_code(name: str) -> None:
+    with CheckedPatch.context() as patch:
+        MUTANTS[name].inject(patch)
 
 
 @pytest.mark.slow

@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.service import Service
@@ -154,12 +153,9 @@ def continue_v3_watches_after_a_revocation(patch: pytest.MonkeyPatch) -> None:
 def refuse_requests_by_old_permissions(patch: pytest.MonkeyPatch) -> None:
     """A member refuses a request only if it knows all changes of users and roles."""
 
-    def broken(guard: Guard, request: Any, call: Any, method: Any, fail: Any) -> None:
-        try:
-            guard.check(request, call)
-        except V3Error as error:
-            fail(error)
-        else:
-            method(request, call)
+    def broken(
+        guard: Guard, request: Any, call: Any, method: Any, fail: Any, login: Any = None
+    ) -> None:
+        guard.admit_now(request, call, method, fail, login=login)
 
     patch.setattr(Guard, "admit", broken)

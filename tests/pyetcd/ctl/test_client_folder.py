@@ -47,6 +47,7 @@ def complete(settings: Settings) -> Settings:
 def test_folder_supplies_what_the_flags_omit(folder: Path, endpoints: str) -> None:
     found = complete(Settings(endpoints=endpoints))
     assert (found.endpoints, found.key) == (endpoints or URLS, str(folder / KEY))
+    assert (found.cacert, found.cert) == (str(folder / CA), str(folder / "client.pem"))
 
 
 @pytest.mark.parametrize(
@@ -158,7 +159,7 @@ def test_only_an_unreadable_system_wide_key_suggests_sudo(
         complete(Settings()).create_tls_context()
 
 
-@pytest.mark.parametrize("content", [None, "", "http://10.0.0.1:2379"])
+@pytest.mark.parametrize("content", [None, "", "http://10.0.0.1:2379", f"{URLS},http://a"])
 def test_unusable_folder_is_an_error(
     folder: Path, monkeypatch: pytest.MonkeyPatch, content: str | None
 ) -> None:
@@ -177,3 +178,21 @@ def test_only_a_missing_certificate_of_a_folder_comes_with_advice(folder: Path) 
     for path in (folder / "client.pem", folder / "other.pem", folder.parent / "client.pem"):
         with pytest.raises(BadSetting, match="cannot use the certificate"):
             Settings(cert=str(path), key=KEY).create_tls_context()
+
+
+def test_variable_outranks_the_current_directory(folder: Path, monkeypatch) -> None:
+    other = shutil.copytree(folder, folder.with_name("other"))
+    monkeypatch.setenv(VARIABLE, str(other))
+    assert complete(NO_FLAGS).key == str(other / KEY)
+
+
+def test_trust_is_recorded_privately_and_only_in_an_absolute_home(folder: Path, monkeypatch):
+    monkeypatch.delenv("XDG_CONFIG_HOME")
+    monkeypatch.setenv("HOME", "home")
+    with pytest.raises(OSError, match="no home directory"):
+        client_folder.trust(str(folder))
+    monkeypatch.setenv("HOME", str(folder.parent))
+    for _ in range(2):
+        client_folder.trust(str(folder))
+    assert complete(NO_FLAGS).endpoints == URLS
+    assert (folder.parent / ".config/pyetcd/trusted").stat().st_mode & 0o077 == 0

@@ -1,6 +1,7 @@
 """Requests and results of each call of `Client`."""
 
 from collections.abc import Awaitable, Callable
+from itertools import product
 from typing import Any
 
 import pytest
@@ -60,6 +61,19 @@ async def test_key_call_sends_the_query_and_form_that_etcd_expects(
         assert server.targets == [target]
         assert server.asked[0].body == body
         assert answer.etcd_index == 77
+
+
+@pytest.mark.slow
+async def test_every_condition_is_sent_even_if_it_is_empty_or_zero() -> None:
+    async with FakeMember() as server, Client([server.url]) as client:
+        calls = (client.set, "v"), (client.refresh, 5), (client.delete,)
+        for (call, *rest), value, index in product(calls, (None, "", "x"), (None, 0, 3)):
+            server.tell(event())
+            await call("/a", *rest, prev_value=value, prev_index=index)
+            fields = {"prevValue": value, "prevIndex": index}
+            fields["prevExist"] = "true" if call == client.refresh else None
+            query = [f"{name}={given}" for name, given in fields.items() if given is not None]
+            assert server.targets[-1].partition("?")[2] == "&".join(sorted(query))
 
 
 async def test_key_call_raises_the_exception_for_its_error_code() -> None:

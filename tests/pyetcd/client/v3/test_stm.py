@@ -6,6 +6,7 @@ import threading
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
+from functools import partial
 from itertools import count, product
 from random import Random
 
@@ -82,6 +83,51 @@ def test_function_runs_again_exactly_if_a_key_that_it_read_has_changed(
     for initial, writes in product((OLD, None), SEQUENCES):
         write_all(client, key, None, initial)
         check(writes)
+
+
+@pytest.mark.parametrize("reads_first", [False, True])
+def test_commit_has_the_effect_of_the_last_write_whatever_was_read(etcd: Server, reads_first):
+    client = etcd.client
+    leases = 0, client.lease_grant(600), client.lease_grant(600)
+    states = [None, (b"", 0), *((OLD, lease) for lease in leases)]
+
+    def write(target: Client | Stm, state: tuple[bytes, int] | None) -> None:
+        if state is None:
+            target.delete("k")
+        else:
+            target.put("k", state[0], lease=state[1] or None)
+
+    def change(writes: list, stm: Stm) -> None:
+        if reads_first:
+            stm.get("k")
+        for state in writes:
+            write(stm, state)
+            kv = stm.get(b"k")
+            assert (kv and (kv.value, kv.lease)) == state
+
+    for initial, *writes in product(states, repeat=3):
+        write(client, initial)
+        revision = client.get_prefix("k").revision
+        client.stm(partial(change, writes))
+        kv = client.get("k")
+        assert (kv and (kv.value, kv.lease)) == writes[-1], (initial, writes)
+        # Watchers and other transactions must notice even a put that changes nothing.
+        assert kv is None or kv.mod_revision == revision + 1
+
+
+def test_retry_checks_its_own_reads_and_forgets_the_earlier_writes(client: Client) -> None:
+    attempts = count()
+
+    def take(stm: Stm) -> None:
+        attempt = next(attempts)
+        stm.put(f"taken/{attempt}", stm.get_value("k"))
+        stm.delete("k")
+        if attempt < 2:
+            client.put("k", str(attempt))
+
+    client.put("k", "")
+    client.stm(take)
+    assert [(kv.key, kv.value) for kv in client.get_prefix("").kvs] == [("taken/2", b"1")]
 
 
 def test_reads_see_one_revision_in_every_attempt(client: Client) -> None:

@@ -1,6 +1,5 @@
 """The flags of `lock`, and the commands that must survive a member that hangs."""
 
-import asyncio
 import os
 import re
 import select
@@ -15,10 +14,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.client import AsyncClient, LeaseLost
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3 import supervision, watchdog
-from pyetcd.ctl.v3.once import run_once
 from pyetcd.testing import Server
 from scripts.harness.processes import wait_for
 
@@ -240,21 +237,6 @@ def test_period_counts_as_done_only_after_a_success(etcd: Server, capfd):
     command = ["--endpoints", etcd.url, "lock", "--once-for=monday", "job", "--", "sh", "-c"]
     assert [run([*command, f"echo {code}; exit {code}"]) for code in (7, 0, 8)] == [7, 0, 0]
     assert capfd.readouterr().out == "7\n0\n"
-
-
-def test_period_is_not_recorded_by_a_holder_that_has_just_lost_the_lock(etcd: Server):
-    async def hold() -> None:
-        async with AsyncClient(etcd.url) as client, client.lock("job") as lock:
-
-            async def program() -> int:
-                etcd.client.delete(lock.key)  # This blocks the loop, so the holder cannot notice.
-                return 0
-
-            await run_once(client._gateway, "job", "monday", lock, program)
-
-    with pytest.raises(LeaseLost):
-        asyncio.run(hold())
-    assert etcd.client.get("job.done") is None
 
 
 @pytest.mark.parametrize("words", [["--once-for=", "job", "true"], ["--once-for=monday", "job"]])

@@ -1,9 +1,11 @@
 """The command mirror, between two servers in this process."""
 
+import json
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from random import Random
 from unittest.mock import patch
 
 import pytest
@@ -97,6 +99,31 @@ def test_mirror_translates_prefixes(source, destination, mirror, flags, expected
     fill(destination, "other")
     assert mirror(*flags)[0] == 0
     assert contents(destination).keys() == expected
+
+
+def test_copy_is_exact_wherever_the_pages_end(source, destination, mirror, monkeypatch) -> None:
+    monkeypatch.setattr("pyetcd.ctl.v3.mirror.mirror._PAGE_KEYS", 2)
+    random, names = Random(1), ["", "a", "a\0", "aa", "b", "c", "\udcff"]
+    fill(destination, "p", "p0")
+    for _ in range(20):
+        for server in (source, destination):
+            server.client.delete_prefix("p/")
+            chosen = random.sample(names, random.randint(0, len(names)))
+            server.client.txn([], [Put(f"p/{name}", random.choice(["", "x"])) for name in chosen])
+        assert mirror("--prefix=p/", "--overwrite")[0] == 0
+        assert contents(destination) == contents(source) | {"p": b"p", "p0": b"p0"}
+
+
+def test_progress_of_another_source_is_no_permission_to_overwrite(source, destination, mirror):
+    fill(source, "a/1", "a/b/2")
+    assert mirror("--prefix=a/", "--dest-prefix=c/")[0] == 0
+    copied = contents(destination)
+    for prefix in ("", "a", "a/b/", "b/"):
+        assert "pass --overwrite" in mirror(f"--prefix={prefix}", "--dest-prefix=c/")[1]
+    progress = json.loads(destination.client.get_value(f"{KEY}c/"))
+    destination.client.put(f"{KEY}c/", json.dumps(progress | {"source": "1"}))
+    assert "pass --overwrite" in mirror("--prefix=a/", "--dest-prefix=c/")[1]
+    assert contents(destination) == copied
 
 
 @contextmanager

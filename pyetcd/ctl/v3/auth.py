@@ -282,6 +282,8 @@ def grant_permission(
     """Grant a role permission to read or write keys."""
     if kind.upper() not in Type.__members__:
         raise bad_arguments(f"invalid permission type: {kind}", "expected read, write or readwrite")
+    if prefix and from_key:
+        raise bad_arguments("--from-key and --prefix flags are mutually exclusive")
     permission = Permission(Type[kind.upper()], *_permitted(keys, prefix, from_key))
     request = auth_service.AuthRoleGrantPermissionRequest(name, permission)
 

@@ -30,6 +30,7 @@ def test_every_comparison_of_both_clients_chooses_the_right_branch(etcd, client)
         assert etcd.client.txn([Compare("k", target, sign, operand)], []).succeeded == expected
         for keys in (["k"], ["j", "l"]):
             conditions = [build.version("k") > 0, OPERATORS[sign](kind(*keys), operand)]
+            assert client.transaction(conditions) == (expected, [])
             branches = [[build.put(key, str(side)) for key in "ab"] for side in (True, False)]
             client.transaction([], [build.txn(conditions, *branches)])
             assert client.get("b")[0] == str(expected).encode(), (target, sign, offset)

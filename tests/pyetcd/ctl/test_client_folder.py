@@ -196,3 +196,10 @@ def test_trust_is_recorded_privately_and_only_in_an_absolute_home(folder: Path, 
         client_folder.trust(str(folder))
     assert complete(NO_FLAGS).endpoints == URLS
     assert (folder.parent / ".config/pyetcd/trusted").stat().st_mode & 0o077 == 0
+
+
+@pytest.mark.parametrize("host", ["[::1]", "1", "name"])
+def test_any_host_without_a_port_means_the_client_port(folder: Path, host: str) -> None:
+    (folder / ENDPOINTS).write_text(f"https://{host}:2379")
+    client_folder.trust(str(folder))
+    assert complete(Settings(endpoints=host)).key == str(folder / KEY)

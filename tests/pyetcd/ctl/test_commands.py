@@ -30,6 +30,25 @@ async def test_set_sends_its_flags_and_prints_the_value(server: FakeMember, ctl:
     assert server.asked[0].body == "value=v&ttl=5"
 
 
+@pytest.mark.slow
+async def test_write_has_its_conditions_and_is_recursive_only_on_request(server, ctl: Ctl) -> None:
+    for line, query in {
+        "rm k": "",
+        "rm k --dir": "dir=true",
+        "rmdir k": "dir=true",
+        "rm k --with-value x": "prevValue=x",
+        "rm k --with-index 7 --with-value x": "prevIndex=7&prevValue=x",
+        "rm k --with-index 7 --recursive": "prevIndex=7&recursive=true",
+        "mk k v --ttl 5": "prevExist=false",
+        "update k v --ttl 5": "prevExist=true",
+        "mkdir k": "dir=true&prevExist=false",
+        "updatedir k": "dir=true&prevExist=true",
+    }.items():
+        server.tell(event())
+        assert (await ctl(*line.split())).code == 0
+        assert server.targets[-1].partition("?")[2] == query, line
+
+
 @pytest.mark.parametrize("command", ["get", "set", "mk", "update", "rm", "rmdir", "mkdir", "watch"])
 async def test_command_without_key_is_refused(ctl: Ctl, command: str) -> None:
     outcome = await ctl(command)

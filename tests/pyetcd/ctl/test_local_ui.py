@@ -5,17 +5,20 @@ import json
 import re
 import time
 from contextlib import AsyncExitStack, closing
+from itertools import product
+from urllib.parse import urlsplit
 
 import pytest
 
-from pyetcd.client.endpoints import Endpoints
+from pyetcd.client.endpoints import Endpoints, Ranked
+from pyetcd.client.request import Answer
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.ctl.local_ui import live
 from pyetcd.ctl.local_ui.members import Members
 from pyetcd.ctl.local_ui.server import LocalServer
 from pyetcd.http import Listener, bind
 from pyetcd.proxy.forwarding import Relay, read_line
-from tests.pyetcd.proxy.proxies import LIMITS, refused_url
+from tests.pyetcd.proxy.proxies import LIMITS
 from tests.support.polling import until
 
 pytestmark = pytest.mark.asyncio
@@ -31,6 +34,8 @@ class FakeMember:
         self.cluster = {self.url: 1}
         self.can_edit = b"true"
         self.has_ui = True
+        self.put_response = 200, b"", b"{}"
+        self.stream_status = 200
         self.requests = []
         self.streams = set()
 
@@ -48,9 +53,14 @@ class FakeMember:
             members = [{"id": id, "clientURLs": [url]} for url, id in self.cluster.items()]
             request.respond(200, b"", json.dumps(members).encode())
         elif request.path in (b"/ui/live", b"/v3/watch"):
-            stream = request.start_stream(200, b"", lambda: self.streams.discard(stream))
+            stream = request.start_stream(
+                self.stream_status, b"", lambda: self.streams.discard(stream)
+            )
             self.streams.add(stream)
             stream.write(b"retry: 1000\n\ndata: %b\n\n" % self.url.encode())
+        elif request.path == b"/v3/kv/put":
+            self.requests.append(request)
+            request.respond(*self.put_response)
         else:
             self.requests.append(request)
             body = b'{"token": "own"}' if request.path.endswith(b"/authenticate") else b"{}"
@@ -199,12 +209,56 @@ async def test_only_member_is_not_mistaken_for_a_local_one_with_the_same_id():
         assert (await Page().open(running, tunnel.url)).members.urls == [tunnel.url]
 
 
-async def test_plain_urls_are_not_added_to_a_tls_endpoint():
+@pytest.mark.parametrize("schemes", [*product(["http", "https"], repeat=2)])
+async def test_plain_urls_are_added_only_if_no_endpoint_uses_tls(schemes):
+    advertised = ["https://c:1", "https://d:1", "http://e:1", "unix:f"]
+
+    class Advertising(Endpoints):
+        async def ask(self, url, request):
+            assert request.is_anonymous
+            listing = json.dumps([{"id": each, "clientURLs": [each]} for each in advertised])
+            return Answer(
+                200, listing.encode() if request.target == "/members" else b"canEdit = true"
+            )
+
+    given = Ranked([f"{schemes[0]}://a:1", f"{schemes[1]}://b:1"])
+    members = Members(endpoints := Advertising(given))
+    for _ in range(2):
+        await members.refresh()
+        assert members.urls == [*given, *advertised[: 2 if "https" in schemes else 3]]
+        assert ({*endpoints.urls}, members.can_edit) == ({*members.urls}, True)
+
+
+@pytest.mark.slow
+async def test_request_is_repeated_only_if_its_token_was_rejected():
     async with AsyncExitStack() as running:
-        given, other = [await FakeMember().start(running) for _ in range(2)]
-        given.cluster = other.cluster = {given.url: 1, other.url: 2}
-        urls = [given.url, refused_url().replace("http", "https")]
-        assert (await Page().open(running, *urls)).members.urls == urls
+        members = [await FakeMember().start(running) for _ in range(2)]
+        urls = [member.url for member in members]
+        page = await Page().open(running, *urls, username="ann", password="secret")
+        await page.send("POST", f"{page.at(urls[0])}/v3/kv/put")
+        errors = b"etcdserver: invalid auth token", b"etcdserver: request timed out"
+        for status, error, member in product((200, 400, 401, 503), errors, members):
+            member.put_response, member.requests = (status, b"", error), []
+            response = await page.send("POST", f"{page.at(member.url)}/v3/kv/put")
+            assert response[::2] == (status, error.decode())
+            paths = [sent.path for sent in member.requests]
+            repeats = status in (400, 401) and error == errors[0]
+            counts = paths.count(b"/v3/kv/put"), paths.count(b"/v3/auth/authenticate")
+            assert counts == (1 + repeats, repeats)
+        member.stream_status = 401
+        watch = await page.client.send("POST", f"{page.at(member.url)}/v3/watch", ())
+        with closing(watch):
+            assert (watch.status, await read_line(watch) != b"") == (401, True)
+
+
+async def test_request_without_a_host_is_rejected():
+    async with AsyncExitStack() as running:
+        page = await Page().open(running, (await FakeMember().start(running)).url)
+        url = urlsplit(page.base)
+        reader, writer = await asyncio.open_connection(url.hostname, url.port)
+        with closing(writer):
+            writer.write(f"GET {url.path}/ui/ HTTP/1.0\r\n\r\n".encode())
+            assert b" 421 " in await reader.readline()
 
 
 async def test_page_learns_whether_a_failed_member_may_have_got_the_request():

@@ -6,7 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.base.certificates.clients import RenewingContext, client_context, set_security_level
+from pyetcd.base.certificates.clients import (
+    RenewingContext,
+    client_context,
+    set_security_level,
+    verify_as_go_does,
+)
 from pyetcd.testing.certificates import Authority
 from tests.pyetcd.base.certificates.helpers import handshake, install
 
@@ -35,7 +40,6 @@ def test_every_setting_survives_every_renewal(tmp_path, monkeypatch):
     monkeypatch.setenv("SSLKEYLOGFILE", str(tmp_path / "keys"))
     path = Authority(tmp_path).path
     context = client_context(path)
-    assert context.verify_flags & ssl.VERIFY_X509_PARTIAL_CHAIN
     expected = {
         "check_hostname": True,
         "verify_mode": ssl.CERT_REQUIRED,
@@ -67,6 +71,7 @@ def test_ciphers_and_security_level_can_be_changed_before_and_after_a_renewal(tm
     context = client_context(path)
     ciphers = context.get_ciphers()
     for level in (0, 1):
+        in_use(context)
         set_security_level(context, level)
         for _ in range(2):
             used = in_use(context)
@@ -91,3 +96,10 @@ def test_only_the_authority_in_the_last_usable_file_is_trusted(tmp_path, monkeyp
             install(path, b"half written")
             assert [each for each in authorities if trusts(context, each)] == [current]
         install(path, Path(following.path).read_bytes())
+
+
+def test_verification_like_gos_keeps_the_check_for_revocations():
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_flags = ssl.VERIFY_X509_STRICT | ssl.VERIFY_CRL_CHECK_LEAF
+    verify_as_go_does(context)
+    assert context.verify_flags == ssl.VERIFY_X509_PARTIAL_CHAIN | ssl.VERIFY_CRL_CHECK_LEAF

@@ -87,9 +87,10 @@ class Certificates:
         incoming = _make_context(self._files, ssl.PROTOCOL_TLS_SERVER, self._open)
         self._client, self._incoming, self._read_at = client, incoming, read_at
 
-    def _states(self) -> list[int]:
+    def _states(self) -> list[tuple[int, int, int]]:
         try:
-            return [os.stat(path).st_mtime_ns for path in self._files]
+            found = map(os.stat, self._files)
+            return [(file.st_mtime_ns, file.st_ino, file.st_size) for file in found]
         except OSError as error:
             raise InvalidRequest(f"tls: {error.filename}: {error.strerror}") from error
 

@@ -3,15 +3,20 @@
 import asyncio
 import gc
 import shutil
+import ssl
+from itertools import product
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 import trustme
+from cryptography.hazmat.primitives import serialization
 
 from raft import TLS, InvalidRequest, ProposalDropped, Server
 from raft.server.tls import RECHECK_SECONDS, Certificates
+from raft.transport.open_tls import SPREAD_SECONDS, report_open
 from scripts.harness.processes import free_port
+from tests.pyetcd.base.certificates.helpers import handshake, install, shake_hands
 from tests.raft.server.applications import Counter
 from tests.raft.server.certificates import issue
 from tests.support.polling import until
@@ -94,7 +99,14 @@ def test_unusable_certificates_are_refused(tmp_path: Path) -> None:
     tls = issue(trustme.CA(), tmp_path / "tls")
     missing = tls._replace(key=tmp_path / "missing")
     swapped = tls._replace(key=tls.certificate)
+    key = serialization.load_pem_private_key(Path(tls.key).read_bytes(), None)
+    encryption = serialization.BestAvailableEncryption(b"secret")
+    (tmp_path / "locked").write_bytes(
+        key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)
+    )
     for wrong, text in (
+        (tls._replace(key=tmp_path / "locked"), "has a passphrase"),
+        (tls._replace(authority=tls.key), "has no certificates"),
         (missing, "missing: No such file"),
         (swapped, "do not match or are invalid"),
     ):
@@ -102,3 +114,54 @@ def test_unusable_certificates_are_refused(tmp_path: Path) -> None:
             Server(1, Counter(), tmp_path, "https://127.0.0.1:7001", tls=wrong)
     with pytest.raises(InvalidRequest, match="use https"):
         Server(1, Counter(), tmp_path, "http://127.0.0.1:7001", tls=tls)
+
+
+@pytest.mark.slow
+@virtual
+async def test_connection_is_closed_once_any_ca_that_it_trusted_is_removed(tmp_path: Path) -> None:
+    own = trustme.CA()
+    tls = issue(own, tmp_path)
+    a, b = (trustme.CA().cert_pem.bytes() for _ in range(2))
+
+    def connect() -> list[Mock]:
+        transports = [
+            Mock(is_closing=lambda: False, get_extra_info={"ssl_object": end}.get)
+            for end in shake_hands(certificates.server, certificates.client())
+        ]
+        for transport in transports:
+            report_open(transport)
+        return transports
+
+    for before, after, reconnects in product(*[[set(), {a}, {b}, {a, b}]] * 2, [False, True]):
+        install(tls.authority, b"".join([own.cert_pem.bytes(), *before]))
+        certificates = Certificates(tls)
+        certificates.start()
+        old = connect()
+        await asyncio.sleep(1.5 * RECHECK_SECONDS)
+        install(tls.authority, b"".join([own.cert_pem.bytes(), *after]))
+        new = connect() if reconnects else []
+        await asyncio.sleep(RECHECK_SECONDS + SPREAD_SECONDS)
+        certificates.stop()
+        assert {transport.abort.called for transport in old} == {bool(before - after)}
+        assert not any(transport.abort.called for transport in new)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+def test_caller_needs_a_certificate_and_gets_no_session_ticket(
+    tmp_path: Path, version: ssl.TLSVersion
+) -> None:
+    tls = issue(trustme.CA(), tmp_path)
+    server, client = Certificates(tls).server, ssl.create_default_context(cafile=tls.authority)
+    client.maximum_version = version
+    with pytest.raises(ssl.SSLError):
+        handshake(server, client)
+    client.load_cert_chain(tls.certificate, tls.key)
+    assert not shake_hands(server, client)[0].session.has_ticket
+
+
+def test_called_server_needs_a_certificate_for_its_host(tmp_path: Path) -> None:
+    authority, server = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.issue_cert("other.example").configure_cert(server)
+    with pytest.raises(ssl.SSLCertVerificationError, match="mismatch"):
+        handshake(server, Certificates(issue(authority, tmp_path)).client())

@@ -8,6 +8,7 @@ import sys
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
+from itertools import product
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -519,13 +520,14 @@ async def test_write_is_reported_as_dropped_only_if_every_attempt_was(
 
     async def fail(command: bytes, timeout: float) -> None:
         kind = raft.OutcomeUnknown if len(attempts) == unknown_at else raft.ProposalDropped
+        assert timeout > 0
         attempts.append(command)
         raise kind("the leader has changed")
 
     async with Cluster(Objects, 1) as cluster:
         monkeypatch.setattr(cluster.servers[1], "propose", fail)
         with pytest.raises(raft.ProposalDropped if unknown_at is None else raft.OutcomeUnknown):
-            await Counter(cluster.servers[1], "visits").add(1, timeout=1)
+            await Counter(cluster.servers[1], "visits").add(1, timeout=0.95)
         assert len(attempts) > 2
 
 
@@ -605,3 +607,37 @@ async def test_lock_is_kept_while_all_disks_stall_and_expires_if_its_owner_is_cu
                 await asyncio.sleep(0.1)
                 assert not lock.is_held
             cluster.heal()
+
+
+@pytest.mark.slow
+def test_repeated_command_changes_nothing_even_after_a_snapshot() -> None:
+    """This includes the commands whose result is None, 0 or False."""
+    actions = [
+        *(("add", number) for number in (1, -1)),
+        *((action, "key", value) for action in ("set", "setdefault") for value in "12"),
+        *((action, owner, 5) for action in ("lock", "renew") for owner in "ab"),
+        *[("unlock", "a"), ("compare_and_set", "key", "1", "2"), ("update", {"key": "3"})],
+        *[("pop", "key"), ("put", "1"), ("take",)],
+    ]
+    objects, results = Objects(), {}
+    for index, (action, *arguments) in enumerate(random.Random(1).sample(actions * 3, 48), 1):
+        command = json.dumps([str(index), action, "name", *arguments]).encode()
+        context = raft.Context(index, index)
+        results[command] = objects.apply(command, context)
+        snapshot, objects = [*objects.capture()], Objects()
+        objects.restore(snapshot)
+        assert {earlier: objects.apply(earlier, context) for earlier in results} == results
+        assert [*objects.capture()] == snapshot
+
+
+def test_compare_and_set_writes_only_over_an_equal_value() -> None:
+    """A missing key equals None, even if its dictionary does not exist yet."""
+    groups = [[None, "null"], ["0"], ['""'], ["NaN"], ['{"a":1,"b":2}', '{"b":2,"a":1}']]
+    for stored, wanted in product(groups, repeat=2):
+        for current, expected in product(stored, filter(None, wanted)):
+            objects = Objects()
+            if current is not None:
+                apply(objects, 1, 0, "update", "name", {"key": current})
+            has_set = apply(objects, 2, 0, "compare_and_set", "name", "key", expected, "7")
+            assert has_set == (stored is wanted)
+            assert apply(objects, 3, 0, "pop", "name", "key") == ("7" if has_set else current)

@@ -1,5 +1,7 @@
 """Cross-origin requests, and the whitelist of host names."""
 
+from itertools import product
+
 import pytest
 
 from pyetcd.http import Route, Router, chunk, cors
@@ -179,3 +181,47 @@ def test_v3_get_request_needs_a_known_host_name(host, settings, status):
     handler = cors.wrap(answer_with(200), frozenset(), **{"hosts": frozenset(), **settings})
     sent = request("GET", "/v3/maintenance/slow", headers=[f"Host: {host}"], version="1.0")
     assert Wire(handler).send(sent).response().status == status
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tls", [False, True])
+@pytest.mark.parametrize("has_auth", [False, True])
+def test_origin_must_match_in_scheme_host_and_port(tls, has_auth):
+    members, listed = ["http://localhost:1", "http://member:1"], "http://listed:1"
+    handler = cors.wrap(
+        answer_with(200), frozenset([listed]), frozenset(), lambda: members, lambda: has_auth
+    )
+    known = ["localhost", "member", "10.0.0.1"]
+    names = [*known, "listed", "member.example", "a.member", "notlocalhost"]
+    pages = [
+        f"{scheme}://{name}:{port}"
+        for scheme, name, port in product(["http", "https"], names, [1, 11])
+    ]
+    for name, origin, method in product([None, *names], [None, *pages], ["GET", "POST"]):
+        headers = [f"Host: {name}:1"] * bool(name) + [f"Origin: {origin}"] * bool(origin)
+        sent = request(method, "/v3/kv/range", headers=headers, version="1.0")
+        response = Wire(handler, tls=tls).send(sent).response()
+        is_trusted, is_known = origin in (*members, listed), tls or name in (None, *known)
+        if method == "GET":
+            is_served = is_known or has_auth
+        else:
+            is_served = not origin or is_trusted or (is_known and origin.endswith(f"//{name}:1"))
+        assert response.status == (200 if is_served else 403), sent
+        assert bool(allowance(response)) == (is_served and is_trusted), sent
+
+
+def test_page_of_a_removed_member_may_no_longer_write():
+    members = [A]
+    handler = wrap(answer_with(201), members=members)
+    sent = request("POST", headers=[f"Origin: {A}"])
+    assert Wire(handler).send(sent).response().status == 201
+    members.clear()
+    assert Wire(handler).send(sent).response().status == 403
+
+
+@pytest.mark.parametrize("origins", [[], [A], ["*"]])
+def test_allowed_origin_does_not_bypass_the_whitelist(origins):
+    handler = wrap(answer_with(201), *origins, hosts=["good.example"])
+    for host in ([], ["Host: other.example"]):
+        sent = request(headers=[f"Origin: {A}", *host], version="1.0")
+        assert Wire(handler).send(sent).response().status == 421

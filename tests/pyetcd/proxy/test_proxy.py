@@ -3,6 +3,9 @@
 import asyncio
 import json
 import re
+import socket
+import struct
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -13,6 +16,8 @@ from tests.support.http import read_responses, request
 from tests.support.upstream import Upstream, answering, breaking_off, exchange, silent
 
 pytestmark = pytest.mark.asyncio
+
+BROKEN_RESPONSES = [b"", OK[:10], OK[:-1], b"nonsense\r\n\r\n", OK.replace(b"200", b"600")]
 
 
 async def test_request_is_forwarded_with_its_headers(tmp_path: Path) -> None:
@@ -83,38 +88,57 @@ async def test_request_fails_over_from_an_unreachable_member(tmp_path: Path, met
     assert len(member.requests) == 2
 
 
-@pytest.mark.parametrize("method", ["PUT", "POST", "DELETE", "PATCH"])
-async def test_write_that_a_member_may_have_received_is_not_retried(
-    tmp_path: Path, method: str
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("sent_back", "ending"), [(b"", "timeout"), *product(BROKEN_RESPONSES, ["close", "reset"])]
+)
+async def test_only_reads_are_repeated_once_a_member_may_have_received_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, sent_back: bytes, ending: str
 ) -> None:
-    async with (
-        Upstream(breaking_off) as first,
-        Upstream(answering(OK)) as second,
-        proxy_of([first.url, second.url], tmp_path) as port,
-    ):
-        sent = request(method, "/v2/keys/a", b"value=1", CLOSE)
-        ((status, body),) = await exchange(port, sent)
-    assert status == 502
-    assert json.loads(body) == {
-        "message": "proxy: no response, the request may or may not have been done"
-    }
+    loop = asyncio.get_running_loop()
+
+    async def fail(_: bytes, writer: asyncio.StreamWriter) -> None:
+        writer.write(sent_back)
+        if ending == "timeout":
+            await asyncio.sleep(0.01)
+            monkeypatch.setattr(loop, "time", lambda clock=loop.time: clock() + 101)
+            return
+        if ending == "reset":
+            linger = struct.pack("ii", 1, 0)
+            writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+        writer.transport.abort()
+
+    limits = TimeLimits(connect_seconds=0, write_seconds=0, read_seconds=100)
+    methods = "GET", "PUT", "POST", "DELETE", "PATCH"
+    for method, body, is_reused in product(methods, [b"", b"value=1"], [False, True]):
+        async with (
+            Upstream(answering(OK)) as first,
+            Upstream(answering(OK)) as second,
+            proxy_of([first.url, second.url], tmp_path, limits=limits) as port,
+        ):
+            sent = request(method, "/v2/keys/a", body, CLOSE)
+            if is_reused:
+                await exchange(port, sent)
+            first.act = fail
+            ((status, text),) = await exchange(port, sent)
+        assert len(first.requests) == 1 + is_reused
+        assert (status, len(second.requests)) == ((200, 1) if method == "GET" else (502, 0))
+        assert (b"may or may not have been done" in text) == (method != "GET")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("status", [200, 307, 401, 408, 500, 502, 503, 504, 508, 599])
+async def test_response_causes_no_second_request(tmp_path: Path, status: int) -> None:
+    async with Upstream(answering(OK)) as second:
+        head = f"{status} Status\r\nLocation: {second.url}"
+        if status != 508:  # With this header, 508 reports a loop.
+            head += "\r\nX-Etcd-Proxy: 1d"
+        async with (
+            Upstream(answering(OK.replace(b"200 OK", head.encode()))) as first,
+            proxy_of([first.url, second.url], tmp_path) as port,
+        ):
+            assert await exchange(port, request("POST", headers=CLOSE)) == [(status, b"hi")]
     assert (len(first.requests), len(second.requests)) == (1, 0)
-
-
-async def test_write_on_a_reused_connection_is_not_retried(tmp_path: Path) -> None:
-    """The proxy cannot see whether the connection broke before or after the write."""
-
-    async def once(_: bytes, writer: asyncio.StreamWriter) -> None:
-        if len(member.requests) > 1:
-            raise ConnectionResetError
-        writer.write(OK)
-
-    async with Upstream(once) as member, proxy_of([member.url], tmp_path) as port:
-        sent = request("PUT", "/", b"value=1", CLOSE)
-        assert await exchange(port, sent) == [(200, b"hi")]
-        ((status, _),) = await exchange(port, sent)
-        assert status == 502
-        assert len(member.requests) == 2
 
 
 async def test_read_is_retried_once_with_each_member(tmp_path: Path) -> None:
@@ -156,26 +180,6 @@ async def test_response_with_an_invalid_status_is_502(tmp_path: Path) -> None:
     async with Upstream(answering(strange)) as member, proxy_of([member.url], tmp_path) as port:
         ((status, _),) = await exchange(port, request("GET", headers=CLOSE))
     assert status == 502
-
-
-async def test_read_timeout_fails_over_to_the_next_member(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    loop = asyncio.get_running_loop()
-    clock = loop.time
-
-    async def hang(*_: object) -> None:
-        """Advance the clock, so that only this member exceeds the limit."""
-        await asyncio.sleep(0.01)
-        monkeypatch.setattr(loop, "time", lambda: clock() + 101)
-
-    limits = TimeLimits(connect_seconds=0, write_seconds=0, read_seconds=100)
-    async with (
-        Upstream(hang) as first,
-        Upstream(answering(OK)) as second,
-        proxy_of([first.url, second.url], tmp_path, limits=limits) as port,
-    ):
-        assert await exchange(port, request("GET", headers=CLOSE)) == [(200, b"hi")]
 
 
 async def test_write_timeout_is_502(tmp_path: Path) -> None:

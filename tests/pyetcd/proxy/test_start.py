@@ -1,5 +1,6 @@
 """Tests of the start of a proxy, and of the file that it leaves for the next one."""
 
+import asyncio
 import json
 import logging
 from pathlib import Path
@@ -11,12 +12,14 @@ from pyetcd.http import ListenError
 from pyetcd.member.bootstrap import BootstrapError
 from pyetcd.proxy import Proxy
 from scripts.harness.processes import free_port
+from tests.pyetcd.proxy.proxies import CLOSE
 from tests.support.http import request
 from tests.support.upstream import Upstream, answering, exchange
 
 # Slow for reading the machine's certificates, with every start.
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
+HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
 
 
@@ -77,3 +80,35 @@ async def test_proxy_that_fails_to_start_closes_its_port(tmp_path: Path) -> None
     for _ in range(2):
         with pytest.raises(BootstrapError, match="cannot read the peer urls"):
             await Proxy.start(config_of(tmp_path, port))
+
+
+@pytest.mark.parametrize(
+    ("flags", "sent", "is_forwarded"),
+    [
+        ([], request("PUT", headers=CLOSE), True),
+        ([], request("PUT", headers=[*CLOSE, "Origin: http://a"]), False),
+        (["-cors=http://a"], request("PUT", headers=[*CLOSE, "Origin: http://a"]), True),
+        (["-cors=http://b"], request("PUT", headers=[*CLOSE, "Origin: http://a"]), False),
+        (["-host-whitelist=other"], request("GET", headers=CLOSE), False),
+        (["-proxy=readonly"], request("GET", headers=CLOSE), True),
+        (["-proxy=readonly"], request("POST", "/v3/kv/txn", headers=CLOSE), False),
+        ([], HTTP2_PREFACE, True),
+        (["-proxy=readonly"], HTTP2_PREFACE, False),
+    ],
+)
+async def test_flags_decide_which_requests_reach_a_member(
+    tmp_path: Path, flags: list[str], sent: bytes, is_forwarded: bool
+) -> None:
+    port = free_port()
+    async with Upstream(answering(OK)) as member, Upstream(answering(b"")) as peer:
+        peer.act = answering(members_answer(peer.url, member.url))
+        config = config_of(tmp_path, port, f"-initial-cluster=a={peer.url}", *flags)
+        proxy = await Proxy.start(config)
+        try:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(sent)
+            await reader.read(1)
+            writer.close()
+        finally:
+            await proxy.stop()
+    assert bool(member.requests) == is_forwarded

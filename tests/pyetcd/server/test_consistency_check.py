@@ -1,5 +1,8 @@
 """A member whose state differs from the majority's shuts down, and no other member does."""
 
+from contextlib import nullcontext
+from itertools import product
+
 import pytest
 
 from pyetcd.backup.reading import NoObserver
@@ -197,3 +200,25 @@ def test_reports_in_the_log_stop_the_diverged_member():
     world.run(ReportDigest(0xA, DIGEST_VERSION, BLOCK_ENTRIES, 2))
     with pytest.raises(Diverged):
         world.run(ReportDigest(0xB, DIGEST_VERSION, BLOCK_ENTRIES, 2))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [2, 3, 4])
+def test_only_a_majority_of_the_current_members_stops_a_member(size, caplog):
+    members, former = range(1, size + 1), 9
+    for offsets, has_former in product(product(range(3), repeat=size), [False, True]):
+        own: list[int] = []
+        check = ConsistencyCheck(lambda *report, own=own: own.append(report[2]))
+        check.add(BLOCK_ENTRIES, b"", 0, "")
+        stale = ReportDigest(former, DIGEST_VERSION, BLOCK_ENTRIES, own[0] + 1)
+        check.take(stale, [*members, former] if has_former else members)
+        majority = {offset for offset in offsets if 2 * offsets.count(offset) > size}
+        caplog.clear()
+        with pytest.raises(Diverged) if majority - {0} else nullcontext():
+            for member, offset in zip(members, offsets, strict=True):
+                report = stale._replace(member_id=member, digest=own[0] + offset)
+                check.take(report, members)
+                # This member has no digest of the next block, so it cannot differ there.
+                check.take(report._replace(raft_index=2 * BLOCK_ENTRIES), members)
+        if not has_former or len(set(offsets)) == 1:
+            assert len(caplog.records) == (not majority)

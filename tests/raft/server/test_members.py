@@ -2,6 +2,9 @@
 
 import asyncio
 import logging
+from contextlib import nullcontext
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,11 +13,14 @@ from raft import (
     MemberRemoved,
     PeerRejected,
     ProposalDropped,
+    RaftError,
     Server,
     TimedOut,
     force_new_cluster,
 )
 from raft.runtime import driver
+from raft.server.membership.directories import KnownDirectories
+from raft.storage.filesystem import DiskFiles
 from raft.testing import Cluster
 from tests.raft.server.applications import Counter
 from tests.support.virtual_time import virtual
@@ -355,3 +361,96 @@ async def test_url_of_a_moved_server_is_stored() -> None:
         await cluster.start(1, url="http://nowhere:7002", listen="server1:7002")
         await asyncio.sleep(10)
         assert cluster.servers[2].urls[1] == "http://server1:7002"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("size", "down"), [(2, 0), (3, 0), (3, 1), (4, 1), (5, 1), (5, 2)])
+@pytest.mark.parametrize("learner_is", ["running", "stopped", "the caller"])
+@virtual
+async def test_removal_needs_a_running_majority_of_the_remaining_voters(
+    size: int, down: int, learner_is: str
+) -> None:
+    voters, running, learner = set(range(1, size + 1)), set(range(1, size + 1 - down)), 9
+    for target in {1, 2, size, learner}:
+        async with Cluster(Counter, size) as cluster:
+            await cluster.start(learner)
+            await cluster.servers[1].add_server(learner, cluster.url(learner), votes=False)
+            for server_id in voters - running | ({learner} if learner_is == "stopped" else set()):
+                await cluster.stop(server_id)
+            await asyncio.sleep(1)
+            is_safe = 2 * len(running - {target}) > len(voters - {target})
+            caller = cluster.servers[learner if learner_is == "the caller" else 1]
+            with (
+                nullcontext() if is_safe else pytest.raises(InvalidRequest, match="not responding")
+            ):
+                await caller.remove_server(target)
+            await asyncio.sleep(1)
+            survivor = cluster.servers[min(running - {target})]
+            assert await survivor.propose(b"1") == 1
+            assert (target not in survivor.urls) == is_safe
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("votes", [False, True])
+@virtual
+async def test_server_keeps_its_role_when_it_moves(votes: bool) -> None:
+    async with Cluster(Counter, 2) as cluster:
+        await cluster.start(3)
+        await cluster.servers[1].add_server(3, cluster.url(3), votes=votes)
+        await asyncio.sleep(1)
+        await cluster.stop(3)
+        await cluster.start(3, url="http://server3:7002")
+        await asyncio.sleep(10)
+        assert cluster.servers[1].urls[3] == "http://server3:7002"
+        assert cluster.servers[1].status().servers[3].votes == votes
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lost", [1, 2, 3])
+@virtual
+async def test_lost_directory_is_noticed_after_a_power_failure(lost: int) -> None:
+    async with Cluster(Counter) as cluster:
+        await cluster.servers[1].propose(b"1")
+        await asyncio.sleep(1)
+        lose_directory(cluster, lost)
+        for server_id in list(cluster.servers):
+            cluster.crash(server_id, lose_power=True)
+            await cluster.start(server_id)
+        # A rejection must not make the new directory known.
+        for _ in range(2):
+            server = await cluster.start(lost)
+            with pytest.raises(RaftError, match="has lost its directory"):
+                await server.propose(b"1")
+            await cluster.stop(lost)
+
+
+def test_directory_is_durably_known_before_its_server_is_accepted(tmp_path: Path) -> None:
+    durable: list[Path] = []
+    files = Mock(
+        wraps=DiskFiles(),
+        flush_directory=lambda path: durable.extend(path.iterdir()),
+        list_directory=lambda _: durable,
+    )
+    for server_id in (1, 12, 2**63):
+        assert not KnownDirectories(files, tmp_path).find_objection(server_id, "0f")
+        restarted = KnownDirectories(files, tmp_path)
+        assert restarted.find_objection(server_id, "0e")
+        assert not restarted.find_objection(server_id, "0f")
+
+
+@pytest.mark.slow
+@virtual
+async def test_learner_can_be_removed_through_a_server_that_sees_no_majority(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with Cluster(Counter) as cluster:
+        await cluster.start(4)
+        caller = cluster.servers[1]
+        await caller.add_server(4, cluster.url(4), votes=False)
+        monkeypatch.setattr(
+            caller._find_run().members,
+            "transport",
+            Mock(wraps=caller._find_run().transport, is_connected=lambda _: False),
+        )
+        await caller.remove_server(4)
+        assert 4 not in caller.urls

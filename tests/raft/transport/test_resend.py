@@ -1,5 +1,7 @@
 """Unconfirmed frames are repeated on the next stream, and none is delivered twice."""
 
+from itertools import permutations, product
+
 from raft.transport.resend import MAX_BACKLOG_BYTES, Backlog, Tallies, Tally
 
 FRAMES = [b"first", b"second", b"third"]
@@ -47,3 +49,26 @@ def test_receiver_forgets_old_streams() -> None:
     oldest, *_, previous, current = (open_stream(tallies) for _ in range(100))
     assert tallies.accept(current, frames_to_resend(oldest, confirmed=0)[0]) == b""
     assert tallies.accept(current, frames_to_resend(previous, confirmed=0)[0]) == b"first"
+
+
+def test_frame_that_is_resent_twice_is_delivered_once_in_any_order_of_the_streams() -> None:
+    for arrived, order in product(range(4), permutations(range(3))):
+        for confirmed in range(arrived + 1):
+            tallies, backlog = Tallies(), Backlog()
+            streams = [open_stream(tallies) for _ in order]
+            delivered = [tallies.accept(streams[0], frame) for frame in FRAMES[:arrived]]
+            second = [*frames_to_resend(streams[0], confirmed), b"fourth"]
+            for frame in second:
+                backlog.add(frame)
+            backlog.confirm(streams[1].stream_id, 0)
+            carried = [FRAMES[arrived:], second, backlog.take()]
+            for number in order:
+                delivered += [tallies.accept(streams[number], frame) for frame in carried[number]]
+            assert [*filter(None, delivered)] == [*FRAMES, b"fourth"]
+            assert backlog.take() == []
+
+
+def test_frames_are_not_resent_if_the_receiver_could_not_recognize_them() -> None:
+    backlog = Backlog()
+    backlog.add(b"before the first receipt")
+    assert backlog.take() == []

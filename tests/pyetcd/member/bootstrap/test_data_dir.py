@@ -1,5 +1,6 @@
 """Tests of data directories that were used before."""
 
+from contextlib import nullcontext
 from pathlib import Path, PosixPath
 
 import pytest
@@ -68,13 +69,6 @@ def test_image_never_starts_empty_beside_bitnami_data(tmp_path: Path, monkeypatc
     assert find_other_log(parse([f"--data-dir={tmp_path}/chosen"], {})) == ""
 
 
-def test_interrupted_automatic_restore_starts_over(tmp_path: Path) -> None:
-    flags = ["--initial-cluster-state=auto", "--if-backups-exist=restore", "--backup-dir=b"]
-    (tmp_path / UNFINISHED / "member").mkdir(parents=True)
-    assert find_other_log(parse([*flags, f"--data-dir={tmp_path}"], {})) == ""
-    assert list(tmp_path.iterdir()) == []
-
-
 def test_interrupted_restore_is_not_treated_as_an_empty_member(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
     config = parse(["-data-dir", str(tmp_path / "data"), "-wal-dir", str(wal)], {})
@@ -93,3 +87,27 @@ def test_unreadable_bitnami_volume_is_assumed_to_have_data(tmp_path: Path, monke
     monkeypatch.setattr(data_dir, "BITNAMI_DATA_DIR", Private(tmp_path, "bitnami", "data"))
     with pytest.raises(BootstrapError, match="refusing to start empty"):
         find_other_log(parse([f"--data-dir={tmp_path}"], {}))
+
+
+@pytest.mark.parametrize(
+    ("flags", "starts_over"),
+    [
+        ("--initial-cluster-state=auto --if-backups-exist=restore --backup-dir=b", True),
+        ("--initial-cluster-state=auto --backup-dir=b", False),
+        ("--initial-cluster-state=auto", False),
+        ("--backup-dir=b", False),
+    ],
+)
+def test_interrupted_restore_is_deleted_only_if_the_member_will_repeat_it(
+    tmp_path: Path, flags: str, starts_over: bool
+) -> None:
+    data, wal = tmp_path / "data", tmp_path / "wal"
+    for directory in (data, wal):
+        (directory / UNFINISHED / "member").mkdir(parents=True)
+        (directory / "other").touch()
+    config = parse([*flags.split(), f"--data-dir={data}", f"--wal-dir={wal}"], {})
+    with nullcontext() if starts_over else pytest.raises(BootstrapError, match="is incomplete"):
+        assert find_other_log(config) == ""
+    for directory in (data, wal):
+        assert (directory / "other").exists()
+        assert (directory / UNFINISHED).exists() != starts_over

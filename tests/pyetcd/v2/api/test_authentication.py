@@ -337,3 +337,31 @@ def test_session_of_a_v3_administrator_follows_every_change_and_opens_no_v2_key(
             response = world.ask("POST", "/v2/members", who=f"ann:{password}")
             assert response.status == (201 if password == valid else 401), (commands, password)
         assert first.response().status == (401 if is_checking and valid != "old" else 201)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("method", "query"),
+    [
+        ("GET", "quorum=true&recursive=true"),
+        *product(["PUT"], ["value=2", "ttl=9", "refresh=true&ttl=9", "prevValue=1", "dir=true"]),
+        *product(["DELETE"], ["", "recursive=true", "prevValue=1"]),
+        ("POST", "value=2"),
+    ],
+)
+def test_request_in_flight_is_checked_again_after_each_change(method, query):
+    for change, is_denied in (
+        (UpdateRole("all", (), (), *EVERYTHING), True),
+        (UpdateUser("joe", "", (), ("all",)), True),
+        (UpdateUser("joe", hash_of(b"new"), (), ()), True),
+        (DeleteUser("joe"), True),
+        (CreateUser("ann", hash_of(b"new"), (), False), False),
+    ):
+        world = world_with_joe()
+        assert status(world, "joe", "PUT") == 201
+        wire = world.begin(method, f"/v2/keys/a?{query}", who="joe")
+        world.other(change)
+        index = world.store.index
+        world.settle()
+        assert (wire.response(method).status == 401) == is_denied, change
+        assert world.store.index <= index + (not is_denied)

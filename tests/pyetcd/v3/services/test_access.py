@@ -9,9 +9,11 @@ import pytest
 from pyetcd.protocol.messages import DecodeError, history, lease, maintenance, rpc
 from pyetcd.protocol.messages import auth_service as auth
 from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.lock import LockRequest
 from pyetcd.protocol.v3_errors import PERMISSION_REFUSED
 from pyetcd.v3.methods import METHODS
 from tests.pyetcd.v3.filled import filled
+from tests.pyetcd.v3.services.clients import Client
 from tests.pyetcd.v3.services.secured import Secured, secured
 from tests.pyetcd.v3.shapes import every, operation, placements, request_in
 
@@ -192,3 +194,45 @@ def test_each_renewal_of_a_batch_is_checked_again_if_permissions_change_before_i
 def test_role_shows_every_range_that_it_grants(world):
     shown = world.as_root(auth.AuthRoleGetRequest("s")).perm
     assert shown == [Permission(Type.WRITE, key, bytes([key[0] + 1])) for key in sorted(WRITABLE)]
+
+
+def test_lagging_member_honors_an_earlier_revocation_in_reads_and_writes_of_keys_and_users():
+    world = secured(3)
+    world.as_root(auth.AuthUserGrantRoleRequest("alice", "root"))
+    world.cluster.run(0.5)
+    follower = Client(world.cluster, world.cluster.followers[0])
+    world.cluster.block(world.client.member, follower.member)
+    for role in ("root", "r"):
+        world.as_root(auth.AuthUserRevokeRoleRequest("alice", role))
+    requests = [
+        (name, filled(row.method.request, flags=False))
+        for name, row in METHODS.items()
+        if name.startswith(("KV.", "Auth.", "Lock.", "Election.", "History."))
+        and name not in {*OPEN, "KV.Txn"}
+    ]
+    for part in (READ, rpc.PutRequest(b"a"), rpc.DeleteRangeRequest(b"a")):
+        requests += [("KV.Txn", txn) for txn in placements(part, READ)]
+    calls = [(name, follower.begin(name, request, token=world.alice)) for name, request in requests]
+    world.cluster.heal()
+    world.cluster.run(3)
+    for name, call in calls:
+        assert PERMISSION_REFUSED[1] in str(call.ended), name
+
+
+@pytest.mark.parametrize("name", ["Lock.Lock", "Election.Campaign"])
+def test_candidate_needs_permission_to_read_the_keys_of_all_its_rivals(world, name):
+    for end, is_denied in ((b"l/2", True), (b"l0", False)):
+        world.as_root(
+            auth.AuthRoleGrantPermissionRequest("r", Permission(Type.READWRITE, b"l/", end))
+        )
+        assert denials(world, name, [METHODS[name].method.request(b"l", 1)]) == [is_denied]
+
+
+def test_history_names_the_user_who_stopped_waiting_for_a_lock(world):
+    world.as_root(LockRequest(b"b", 2))
+    waiting = world.client.begin("Lock.Lock", LockRequest(b"b", 1), token=world.alice)
+    world.cluster.run(0.1)
+    waiting.cancel()
+    world.cluster.run(0.1)
+    events = world.as_root(history.ChangesRequest(b"b/1")).events
+    assert [event.user for event in events] == ["alice", "alice"]

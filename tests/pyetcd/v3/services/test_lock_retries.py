@@ -1,14 +1,17 @@
 """Lock and Campaign calls that share a lease, because a client has timed out and retried."""
 
+from itertools import product
+
 import pytest
 
 from pyetcd.protocol.messages.election import CampaignRequest
+from pyetcd.protocol.messages.lease import LeaseRevokeRequest
 from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
 from pyetcd.protocol.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
 from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
 from pyetcd.v3.services.election import NOT_LEADER
 from pyetcd.v3.services.lock import SESSION_EXPIRED
-from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.clients import Client, RecordedCall
 from tests.pyetcd.v3.services.locks import keys, lock, start
 
 
@@ -209,7 +212,12 @@ def test_withdrawal_is_retried_until_the_member_reaches_a_leader(begin):
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_unlock_from_a_disconnected_client_does_not_release_the_next_acquisition():
+@pytest.mark.parametrize("is_half_closed", [False, True])
+def test_unlock_from_a_disconnected_client_does_not_release_the_next_acquisition(
+    monkeypatch, is_half_closed
+):
+    if is_half_closed:
+        monkeypatch.setattr(RecordedCall, "is_closed", property(lambda call: bool(call.ended)))
     cluster, client, follower = three_members()
     lock(cluster, client, 1)
     client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
@@ -255,3 +263,21 @@ def test_keys_are_withdrawn_and_unlocked_during_a_nospace_alarm():
     waiter.cancel()
     assert client.ask("Lock.Unlock", UnlockRequest(b"l/1")).header
     assert keys(client) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_to_wait", [False, True])
+def test_lock_ends_with_its_lease_however_often_it_was_requested(begin, has_to_wait):
+    for route in product([0], [0, 1], [0, 1]):
+        cluster, *members = three_members()
+        if has_to_wait:
+            lock(cluster, members[0], 1)
+        calls = []
+        for position in route:
+            calls.append(begin(members[position], 2))
+            cluster.run(0.1)
+        rival = lock(cluster, members[0], 3)
+        for lease, outcome in ((1, None), (2, "OK")):
+            members[0].ask("Lease.LeaseRevoke", LeaseRevokeRequest(lease))
+            cluster.run(0.2)
+            assert ({call.ended for call in calls}, rival.ended) == ({"OK"}, outcome), route

@@ -8,14 +8,17 @@ import pytest
 from pyetcd.base.bbolt import Database
 from pyetcd.base.scheduler import finish
 from pyetcd.http.budget import WINDOW_BYTES, ConnectionBudget
+from pyetcd.protocol.messages.auth_service import AuthDisableRequest
 from pyetcd.protocol.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.protocol.messages.rpc import CompactionRequest, PutRequest, RangeRequest
 from pyetcd.protocol.v3_errors import TOO_MANY_REQUESTS
+from pyetcd.v2.commands import CreateUser, EnableAuth
 from pyetcd.v3.machine.database import read_store
 from pyetcd.v3.services import snapshot
 from pyetcd.v3.store import Store
-from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v3.services.clients import Client, Connection, RecordedCall
+from tests.pyetcd.v3.services.secured import secured
 
 
 def finished(cluster: SimulatedCluster, call: RecordedCall) -> Store:
@@ -155,3 +158,21 @@ def test_half_closed_client_receives_the_snapshot(monkeypatch) -> None:
     call = client.begin("Maintenance.Snapshot", SnapshotRequest())
     call.has_left = True
     assert finished(cluster, call).range(RangeRequest(b"a")).count == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_v2_auth", [False, True])
+@pytest.mark.parametrize("has_v3_auth", [False, True])
+def test_open_v3_api_does_not_reveal_protected_v2_keys(has_v2_auth, has_v3_auth) -> None:
+    world = secured()
+    protection = [CreateUser("root", "hash", (), False), EnableAuth()] if has_v2_auth else []
+    for command in (put("/key", "v2 secret"), *protection):
+        propose(world.cluster.leader, command)
+        world.cluster.run(0.1)
+    if not has_v3_auth:
+        world.as_root(AuthDisableRequest())
+    call = world.client.begin("Maintenance.Snapshot", SnapshotRequest(), token=world.root)
+    world.cluster.run(1)
+    assert call.ended == "OK"
+    content = b"".join(message.blob for message in call.messages)
+    assert (b"v2 secret" in content) == (has_v3_auth or not has_v2_auth)

@@ -1,0 +1,127 @@
+"""When the owner of a `raft.objects.Lock` may believe that it holds it, and with which token."""
+
+import asyncio
+import time
+from itertools import count
+from unittest.mock import AsyncMock, Mock, patch
+
+import pytest
+
+import raft
+from raft.objects import Lock, Objects
+from raft.testing import Cluster
+from tests.support.virtual_time import virtual
+
+pytestmark = pytest.mark.slow
+
+
+async def hang(*_, **__) -> None:
+    await asyncio.Event().wait()
+
+
+async def owner_and_rival(cluster: Cluster[Objects], owner_leads: bool) -> list[raft.Server]:
+    leader = await cluster.leader()
+    follower = next(server for server in cluster.servers.values() if server is not leader)
+    # Let cluster time move away from 0, so that it differs from every duration.
+    await asyncio.sleep(10)
+    return [leader, follower] if owner_leads else [follower, leader]
+
+
+def set_wall_clock(monkeypatch: pytest.MonkeyPatch, readings) -> None:
+    clock = Mock(monotonic=time.monotonic, time_ns=readings.__next__)
+    monkeypatch.setattr("raft.objects.lock.time", clock)
+
+
+@pytest.mark.parametrize("owner_leads", [False, True])
+@pytest.mark.parametrize("fault", ["partition", "renewals hang", "renewals fail"])
+@virtual
+async def test_owner_gives_up_before_a_rival_acquires_the_lock(monkeypatch, owner_leads, fault):
+    async with Cluster(Objects) as cluster:
+        owner, rival = await owner_and_rival(cluster, owner_leads)
+        old, new = Lock(owner, "job", seconds=3), Lock(rival, "job", seconds=3)
+        token = await old.acquire()
+        if fault == "partition":
+            cluster.partition([owner.server_id])
+        else:
+            effect = hang if fault == "renewals hang" else raft.OutcomeUnknown("no response")
+            monkeypatch.setattr(owner, "propose", AsyncMock(side_effect=effect))
+        assert await new.acquire(timeout=20) > token
+        assert not old.is_held
+        monkeypatch.undo()
+        cluster.heal()
+        with pytest.raises(raft.TimedOut, match="expired before its owner released it"):
+            await old.release()
+        await asyncio.sleep(5)
+        assert new.is_held
+
+
+@pytest.mark.parametrize("owner_leads", [False, True])
+@virtual
+async def test_short_lease_outlasts_stalled_disks_and_leaves_no_reader_behind(owner_leads):
+    async with Cluster(Objects) as cluster:
+        owner, _ = await owner_and_rival(cluster, owner_leads)
+        async with (lock := Lock(owner, "job", seconds=1.3)):
+            for server_id in cluster.servers:
+                cluster.slow_down_disk(server_id, 4)
+            for _ in range(80):
+                await asyncio.sleep(0.05)
+                assert lock.is_held
+            cluster.heal()
+        with patch.object(owner, "read_barrier") as read:
+            await asyncio.sleep(1)
+        read.assert_not_called()
+
+
+@pytest.mark.sources_only("replaces a method of a compiled class")
+@virtual
+async def test_lease_is_extended_as_soon_as_a_leader_reports_the_cluster_time():
+    async with Cluster(Objects, 1) as cluster, Lock(cluster.servers[1], "job", seconds=3):
+        cluster.slow_down_disk(1, 8)
+        with patch.object(raft.Core, "latest_cluster_time", return_value=None):
+            await asyncio.sleep(2)
+        await asyncio.sleep(4)
+        cluster.heal()
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+@virtual
+async def test_block_reports_an_expired_lock_unless_it_has_its_own_error(has_failed):
+    async def work() -> None:
+        async with Lock(cluster.servers[1], "job", seconds=2):
+            cluster.partition([1])
+            await asyncio.sleep(8)
+            cluster.heal()
+            if has_failed:
+                raise KeyError
+
+    async with Cluster(Objects) as cluster:
+        with pytest.raises(KeyError if has_failed else raft.TimedOut):
+            await work()
+
+
+@virtual
+async def test_tokens_grow_along_a_chain_of_restores_while_the_clock_goes_back(
+    tmp_path, monkeypatch
+):
+    set_wall_clock(monkeypatch, count(10**18, -(10**15)))
+    tokens, backup = [], None
+    for generation in range(4):
+        async with Cluster(Objects, 1, backup=backup) as cluster:
+            backup = tmp_path / str(generation)
+            for number in range(8):
+                async with Lock(cluster.servers[1], "job") as token:
+                    tokens.append(token)
+                if number == 0:
+                    await cluster.servers[1].save_snapshot(backup)
+    assert tokens == sorted(set(tokens))
+
+
+@virtual
+async def test_first_owners_after_a_restore_agree_on_the_first_offset(tmp_path, monkeypatch):
+    set_wall_clock(monkeypatch, count(10**18, 10**15))
+    async with Cluster(Objects, 1) as cluster:
+        await cluster.servers[1].read_barrier()
+        await cluster.servers[1].save_snapshot(tmp_path / "backup")
+    async with Cluster(Objects, 1, backup=tmp_path / "backup") as cluster:
+        tokens = await asyncio.gather(*(Lock(cluster.servers[1], name).acquire() for name in "abc"))
+    assert all(0 < token - 10**15 < 100 for token in tokens)

@@ -64,11 +64,11 @@ def test_lease_that_is_lost_while_one_member_serves_is_reported() -> None:
 @pytest.mark.parametrize(
     ("granted", "service"),
     [
-        pytest.param(0, [writes(0, 11)], id="before the renewal was due"),
+        pytest.param(0, [writes(0, 13.5)], id="before the retries were due"),
         pytest.param(0, [writes(20, 30)], id="after the loss"),
         pytest.param(19, [writes(0, 30)], id="before the grant returned"),
-        pytest.param(0, [writes(12, 13.2) + writes(14, 15.2)], id="with an interruption"),
-        pytest.param(0, [writes(12, 13.2), writes(13, 14.2)], id="by members in turn"),
+        pytest.param(0, [writes(15, 16.2) + writes(17, 18.2)], id="with an interruption"),
+        pytest.param(0, [writes(15, 16.2), writes(16, 17.2)], id="by members in turn"),
         pytest.param(0, [writes(0, 30, latency=0.4)], id="on a busy machine"),
     ],
 )

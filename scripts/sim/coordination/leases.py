@@ -8,14 +8,13 @@ from typing import Final
 
 from pyetcd.client import Lease, Lock
 from raft.sim import SECOND, Stuck, Unsafe
+from scripts.harness.renewals import retry_seconds
 from scripts.sim.coordination.availability import Period
 from scripts.sim.coordination.machine import ClientMachine
 from scripts.sim.coordination.record import ADMIN, EXPIRY, Record
 
 # How long a member must be usable for a client to renew its lease
 _GOOD_SECONDS: Final = 1.0
-# The part of its TTL that a lease has left when its renewal is due
-_DUE: Final = 0.75
 # The shortest TTL with which a lease survives every stall of the disks
 _STALL_PROOF_TTL: Final = 5
 # How soon a holder notices that its key was deleted, in the absence of faults
@@ -102,7 +101,7 @@ def _missed_chance(tenure: _Tenure, lost_at: float) -> Period | None:
     """Return a period in which the client should have saved its lease, if there is one."""
     ttl = tenure.lease.ttl_seconds
     periods = tenure.machine.availability.periods
-    due_at = max(lost_at - _DUE * ttl, tenure.began_at)
+    due_at = max(lost_at - retry_seconds(ttl), tenure.began_at)
     for period in periods:
         if min(period.end, lost_at) - max(period.start, due_at) >= _GOOD_SECONDS:
             return period

@@ -11,6 +11,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from pyetcd.protocol.messages.kv import KeyValue
+from scripts.harness.renewals import retry_seconds
 
 # The client needs one second to renew a lease. The rest allows for a busy machine.
 RENEWAL_SECONDS: Final = 1.5
@@ -154,7 +155,7 @@ def leases(losses: Iterable[Loss], service: Sequence[Sequence[Span]]) -> list[st
     """Check that no lease was lost although a member was serving while its renewal was due."""
     problems = []
     for loss in losses:
-        due = Span(max(loss.granted, loss.lost - 0.75 * loss.ttl_seconds), loss.lost)
+        due = Span(max(loss.granted, loss.lost - retry_seconds(loss.ttl_seconds)), loss.lost)
         served = _longest_service(service, due, _RENEWAL_GAP_SECONDS)
         if served >= RENEWAL_SECONDS:
             problems.append(

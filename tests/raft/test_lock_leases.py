@@ -56,15 +56,19 @@ async def test_owner_gives_up_before_a_rival_acquires_the_lock(monkeypatch, owne
 
 
 @pytest.mark.parametrize("owner_leads", [False, True])
+@pytest.mark.parametrize(("seconds", "stalls"), [(1, 1), (3, 3)])
 @virtual
-async def test_short_lease_outlasts_stalled_disks_and_leaves_no_reader_behind(owner_leads):
+async def test_lease_outlasts_stalled_disks_and_leaves_no_reader_behind(
+    owner_leads, seconds, stalls
+):
+    """Each stalled write uses up half a second of the lease before cluster time pauses."""
     async with Cluster(Objects) as cluster:
         owner, _ = await owner_and_rival(cluster, owner_leads)
-        async with (lock := Lock(owner, "job", seconds=1.3)):
+        async with (lock := Lock(owner, "job", seconds)):
             for server_id in cluster.servers:
                 cluster.slow_down_disk(server_id, 4)
-            for _ in range(80):
-                await asyncio.sleep(0.05)
+            for _ in range(200 * stalls):
+                await asyncio.sleep(0.02)
                 assert lock.is_held
             cluster.heal()
         with patch.object(owner, "read_barrier") as read:

@@ -65,6 +65,7 @@ def test_lost_member_is_replaced_by_voter_with_its_name_and_urls():
 def test_running_member_is_not_replaced():
     cluster = auto_cluster()
     leader, other = cluster.leader, cluster.followers[0]
+    cluster.block(leader, leader)  # A real transport does not hear its own member.
     for running in (leader, other):
         assert ask(leader, running).startswith("refused: member")
     cluster.run(1)

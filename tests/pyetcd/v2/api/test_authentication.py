@@ -365,3 +365,12 @@ def test_request_in_flight_is_checked_again_after_each_change(method, query):
         world.settle()
         assert (wire.response(method).status == 401) == is_denied, change
         assert world.store.index <= index + (not is_denied)
+
+
+def test_quorum_read_checks_its_password_if_auth_is_enabled_meanwhile():
+    world = AuthWorld().with_role("all", *EVERYTHING).with_user("joe", "all")
+    wires = [
+        world.begin("GET", "/v2/keys/a?quorum=true", who=who) for who in ("joe", "joe:x", None)
+    ]
+    world.enabled().settle()
+    assert [wire.response().status for wire in wires] == [404, 401, 401]

@@ -126,7 +126,7 @@ class FakeCluster:
 
     def _execute(self, call: str, key: str, fields: dict[str, str]) -> Event:
         if call == "put":
-            if key in self.nodes:
+            if key in self.nodes and fields.get("prevExist") == "false":
                 raise KeyExists(key)
             return self.put(key, fields.get("value", ""), int(fields["ttl"]))
         if call == "delete":

@@ -438,3 +438,51 @@ async def test_election_observer_sees_each_leader() -> None:
     await asyncio.sleep(1)
     await cancel(observing)
     assert seen == [None, "a", "b", None]
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+@virtual
+async def test_creation_in_doubt_keeps_its_place_or_is_undone(is_cancelled: bool) -> None:
+    async def lose_first_response(_call: str) -> None:
+        if len(cluster.calls) == 1:
+            cluster.put("/_locks/l/later")
+            await asyncio.sleep(1)
+            raise NoAnswer(Attempt("", "reset"))
+
+    cluster = FakeCluster()
+    cluster.after = lose_first_response
+    lock = Lock(cluster.client(), "l")
+    with suppress(TimeoutError):
+        await asyncio.wait_for(lock.acquire(), 0.5 if is_cancelled else 5)
+    assert (lock.held, cluster.calls.count("put")) == ((False, 1) if is_cancelled else (True, 2))
+    await lock.release()
+    assert [*cluster.nodes] == ["/_locks/l/later"]
+
+
+@virtual
+async def test_lock_is_not_acquired_if_its_directory_is_removed() -> None:
+    async def clear(_call: str) -> None:
+        for key in [*cluster.nodes]:
+            cluster.remove(key)
+
+    cluster = FakeCluster()
+    cluster.after = clear
+    with pytest.raises(LockLost, match="/_locks/l was removed"):
+        await Lock(cluster.client(), "l").acquire()
+
+
+@virtual
+async def test_lost_lock_is_not_held_again_when_the_program_clears_the_event() -> None:
+    cluster = FakeCluster()
+    async with Lock(cluster.client(), "l") as lock:
+        cluster.remove(*cluster.nodes)
+        await lock.lost.wait()
+        lock.lost.clear()
+        assert not lock.held
+
+
+@virtual
+async def test_forked_child_does_not_hold_its_parents_lock(monkeypatch) -> None:
+    async with Lock(FakeCluster().client(), "l") as lock:
+        monkeypatch.setattr("pyetcd.client.forks.Origin.is_inherited", True)
+        assert not lock.held

@@ -25,7 +25,10 @@ def test_candidate_is_blocked_by_the_nearest_older_keys_that_conflict(etcd):
         client.put(keys[0], "a new value keeps the place")
         for (rule, limit), (place, token) in product(rules.items(), enumerate(tokens)):
             older = [key for key in keys[:place] if rule is not SHARED or "/read-" not in key]
-            blockers = rule.blockers(client.txn([], rule.reads(name, token)).listings)
+            listings = client.txn([], rule.reads(name, token)).listings
+            assert all(len(listing.kvs) <= limit for listing in listings)
+            blockers = rule.blockers(listings)
+            assert not any(kv.value for kv in blockers)
             expected = older[-limit:] if len(older) >= limit else []
             assert [kv.key for kv in blockers] == expected, (rule, keys, place)
 

@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from random import Random
 from socket import gethostname
-from typing import Any
 
 import pytest
 import pytest_asyncio
@@ -156,37 +155,6 @@ async def test_waiter_does_not_poll_continuously(client: AsyncClient) -> None:
             pass
     # One transaction creates the key, and one reads the queue.
     assert sum("kv/txn" in request for request in requests) <= 2
-
-
-async def test_deletion_of_a_cancelled_waiter_does_not_overtake_its_creation(
-    client: AsyncClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    call, is_delayed, proceed = client._gateway.call, asyncio.Event(), asyncio.Event()
-
-    async def delay_put(*args: Any, **options: Any) -> Any:
-        if "request_put" in str(args):
-            is_delayed.set()
-            await proceed.wait()
-            response = await call(*args, **options)
-            order.append("created")
-            return response
-        if "request_delete_range" in str(args):
-            order.append("deleting")
-        return await call(*args, **options)
-
-    async def acquire() -> None:
-        async with client.lock("l", lease=lease):
-            pass
-
-    order: list[str] = []
-    lease = await client.lease_grant(1000)
-    monkeypatch.setattr(client._gateway, "call", delay_put)
-    task = asyncio.create_task(acquire())
-    await is_delayed.wait()
-    task.cancel()
-    proceed.set()
-    await asyncio.wait([task])
-    assert order == ["created", "deleting"]
 
 
 async def test_decorated_function_owns_the_lock_during_each_call(

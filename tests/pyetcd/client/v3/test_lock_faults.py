@@ -1,0 +1,201 @@
+"""A fault at each step of a v3 lock, with its own lease and with a shared one, in virtual time."""
+
+import asyncio
+from collections import defaultdict
+from itertools import product
+
+import pytest
+
+from pyetcd.client import LeaseLost, Refused, Unavailable
+from tests.locks.sites import NAME, ExistingLeaseProgram, GatewayProgram, V3Program, etcd_site
+
+pytestmark = pytest.mark.slow
+
+# Each step is recognized by a field of its transaction.
+JOIN, READ, LEAVE, CHECK = "request_put", "max_create_revision", "request_delete_range", "compare"
+
+
+class Scene:
+    """A program whose requests meet faults, and another one that interferes with it."""
+
+    def __init__(self, site, ttl_seconds=1000):
+        self.site, self.program, self.other = site, site.program(ttl_seconds), site.program()
+        # What the next requests of each step go through. A fault gets a function that sends them.
+        self.faults = defaultdict(list)
+        self.sent = defaultdict(list)
+        endpoints = self.program.client._endpoints
+        self._send, endpoints.send = endpoints.send, self._intercept
+
+    async def _intercept(self, request):
+        text = str(request.message)
+        step = next((step for step in (JOIN, READ, LEAVE, CHECK) if step in text), "")
+        self.sent[step].append(request)
+        if self.faults[step]:
+            return await self.faults[step].pop(0)(lambda: self._send(request))
+        return await self._send(request)
+
+    def call(self, method, *arguments, **options):
+        work = getattr(self.other.client, method)(*arguments, **options)
+        task = self.other.loop.create_task(work)
+        assert self.site.within(1, task.done)
+        return task.result()
+
+    def queue(self):
+        return self.call("get_prefix", f"{NAME}/").kvs
+
+    def attempt(self, wait_seconds=None):
+        attempt = self.program.attempt(wait_seconds)
+        self.site.run(0.1)
+        return attempt
+
+
+@pytest.fixture(params=[V3Program, ExistingLeaseProgram])
+def scene(request):
+    with etcd_site(request.param) as site:
+        yield Scene(site)
+
+
+async def late(send):
+    await asyncio.sleep(1)
+    return await send()
+
+
+async def hung(_send):
+    await asyncio.Event().wait()
+
+
+async def unsent(_send):
+    raise Unavailable(())
+
+
+async def dropped(_send):
+    raise Unavailable((), maybe_done=True)
+
+
+async def unanswered(send):
+    await send()
+    await late(lambda: dropped(send))
+
+
+async def denied(_send):
+    raise Refused(403)
+
+
+@pytest.mark.parametrize("fault", [dropped, unanswered])
+def test_write_in_doubt_is_repeated_at_any_member_and_keeps_its_token(scene, fault):
+    scene.faults.update({JOIN: [fault], LEAVE: [fault]})
+    attempt = scene.attempt()
+    scene.call("put", "unrelated", "")
+    assert scene.site.within(2, lambda: attempt.holds)
+    assert [(kv.create_revision, kv.version) for kv in scene.queue()] == [(attempt.held.token, 1)]
+    attempt.release()
+    scene.site.run(2)
+    assert (attempt.error, scene.queue()) == (None, ())
+    for step in (JOIN, LEAVE):
+        assert [request.repeatable for request in scene.sent[step]] == [False, True]
+
+
+@pytest.mark.parametrize("faults", [[unsent], [denied], [unanswered, unsent], [unanswered, denied]])
+def test_failed_attempt_leaves_neither_key_nor_lease(scene, faults):
+    leases, scene.faults[JOIN] = scene.call("lease_list"), [*faults]
+    attempt = scene.attempt()
+    assert scene.site.within(2, attempt.task.done)
+    assert isinstance(attempt.error, Unavailable | Refused)
+    assert (scene.queue(), scene.call("lease_list")) == ((), leases)
+
+
+@pytest.mark.parametrize(("step", "recreates"), [*product([READ, LEAVE], [False, True])])
+def test_key_that_is_deleted_just_before_a_step_is_a_loss(scene, step, recreates):
+    scene.faults[step] = [late]
+    attempt = scene.program.attempt()
+    attempt.release()
+    scene.site.run(0.1)
+    (kv,) = scene.queue()
+    scene.call("delete", kv.key)
+    if recreates:
+        scene.call("put", kv.key, "", lease=kv.lease if step == READ else None)
+    assert scene.site.within(2, attempt.task.done)
+    assert (type(attempt.error), scene.queue()) == (LeaseLost, ())
+    assert (attempt.held is None) == (step == READ)
+
+
+@pytest.mark.parametrize("step", [JOIN, READ])
+def test_block_never_runs_if_the_lease_is_revoked_just_before_a_step(scene, step):
+    scene.faults[step] = [late]
+    attempt = scene.attempt()
+    for lease in scene.call("lease_list"):
+        scene.call("lease_revoke", lease)
+    assert scene.site.within(2, attempt.task.done)
+    assert (type(attempt.error), attempt.held) == (LeaseLost, None)
+
+
+@pytest.mark.parametrize("step", [JOIN, READ])
+def test_cleanup_of_a_cancelled_attempt_does_not_overtake_a_late_request(scene, step):
+    scene.faults[step] = [late]
+    scene.attempt().task.cancel()
+    scene.site.run(2)
+    assert scene.queue() == ()
+
+
+def test_cancelled_attempt_waits_only_briefly_for_a_hung_request(scene):
+    leases, scene.faults[JOIN] = scene.call("lease_list"), [hung]
+    attempt = scene.attempt()
+    attempt.task.cancel()
+    assert scene.site.within(2, attempt.task.done)
+    assert scene.call("lease_list") == leases
+
+
+def test_attempt_whose_deadline_has_passed_in_an_outage_does_not_wait_for_its_cleanup(scene):
+    scene.faults[READ] = [hung]
+    attempt = scene.attempt(3)
+    scene.program.cut_off()
+    assert scene.site.within(3.5, attempt.task.done)
+    assert isinstance(attempt.error, TimeoutError)
+
+
+def test_timeout_names_the_oldest_key_as_the_owner(scene):
+    for name in "bac":
+        scene.call("put", f"{NAME}/{name}", name)
+    assert "last known owner: 'b'" in str(scene.attempt(0).error)
+
+
+def test_key_that_a_former_holder_recreates_on_a_shared_lease_is_deleted():
+    with etcd_site(ExistingLeaseProgram) as site:
+        scene = Scene(site)
+        attempt, (kv,) = scene.attempt(), scene.queue()
+        scene.call("delete", kv.key)
+        assert site.within(1, attempt.task.done)
+        scene.call("put", kv.key, "", lease=kv.lease)
+        site.run(1)
+        assert scene.queue() == ()
+
+
+@pytest.mark.parametrize("faults", [[], [denied] * 99])
+def test_holder_checks_its_key_about_once_per_renewal(faults):
+    with etcd_site(GatewayProgram) as site:
+        scene = Scene(site, ttl_seconds=4)
+        scene.faults[CHECK] = [*faults]
+        attempt = scene.attempt()
+        site.run(4)
+        assert (attempt.holds, len(scene.sent[CHECK])) == (True, 4)
+
+
+def test_lease_that_has_ended_or_belongs_to_a_parent_process_creates_no_key(monkeypatch):
+    with etcd_site(ExistingLeaseProgram) as site:
+        scene = Scene(site, ttl_seconds=4)
+        with monkeypatch.context() as patch:
+            patch.setattr("pyetcd.client.forks.Origin.is_inherited", True)
+            assert isinstance(scene.attempt().error, RuntimeError)
+        scene.call("lease_revoke", scene.program.lease.id)
+        site.run(3)
+        assert (type(scene.attempt().error), scene.sent[JOIN]) == (LeaseLost, [])
+
+
+def test_lock_renews_a_lease_of_another_client_itself():
+    with etcd_site(ExistingLeaseProgram) as site:
+        owner, program = site.program(4), site.program()
+        program.lease = owner.lease
+        attempt = program.attempt()
+        owner.cut_off()
+        site.run(6)
+        assert attempt.holds

@@ -1,19 +1,20 @@
 """A restored cluster accepts no earlier token, and does not open an API that was never used."""
 
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from pyetcd.backup.access import with_access_salt
+from pyetcd.backup.access import secure_restored, with_access_salt
 from pyetcd.backup.backup import backup, create_members, new_identities
 from pyetcd.backup.creating import SKIPPED_REVISIONS, Target
 from pyetcd.backup.reading import MemberData, read_member
 from pyetcd.config import JwtConfig
 from pyetcd.protocol.v3_errors import INVALID_TOKEN, V3Error
 from pyetcd.v2 import commands as v2_commands
-from pyetcd.v2.shared_root import LOCKED
+from pyetcd.v2.shared_root import LOCKED, open_only_to_root
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.machine.users import V3Auth
@@ -101,3 +102,20 @@ def test_open_cluster_is_restored_as_by_earlier_releases(tmp_path: Path) -> None
     member, remarks = restore(tmp_path, V2State(), V3State())
     assert (member.v2.auth.enabled, member.v3.auth.revision, remarks) == (False, 1, "")
     assert with_access_salt("salt", V3State()) == "salt" != with_access_salt("salt", protected())
+
+
+def test_tokens_end_whichever_apis_are_protected_and_v2_keeps_its_own_users() -> None:
+    for protects_v2, protects_v3, uses_v2 in product((False, True), repeat=3):
+        v2, v3 = V2State(), protected()
+        v3.auth.enabled, revision = protects_v3, v3.auth.revision
+        if protects_v2:
+            v2.auth.install(open_only_to_root("own"))
+        if uses_v2:
+            v2.execute(v2_commands.Set("/_hidden", "", directory=True, ttl=None, refresh=False), 1)
+        assert with_access_salt("one", v3) not in ("one", with_access_salt("two", v3))
+        remarks = secure_restored(v2, v3, SKIPPED_REVISIONS)
+        assert not v3.auth.tokens
+        assert v3.auth.predates_restore(revision + SKIPPED_REVISIONS // 2)
+        expected = "own" if protects_v2 else "hash" if protects_v3 and not uses_v2 else None
+        assert (v2.auth.enabled, v2.auth.password_hash("root")) == (bool(expected), expected)
+        assert len(remarks) == protects_v3 + (protects_v3 and not protects_v2)

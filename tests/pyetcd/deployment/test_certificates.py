@@ -176,6 +176,8 @@ def test_peer_port_that_would_accept_clients_is_pointed_out() -> None:
         company.install(name, ADMIN / name, company.authority(name, "root") + root)
     assert "a client can pose as a member" in init("renew")
     assert connects(NODE1 / "client", NODE1 / "peer", "10.0.0.1", "peer-ca.pem")
+    append(ADMIN / "members/node1.env", "ETCD_PEER_CERT_ALLOWED_CN=node1,node2,node3\n")
+    assert "a client can pose as a member" in init("renew")
     append(SHARED, "ETCD_PEER_CERT_ALLOWED_CN=node1,node2,node3\n")
     assert "pose as a member" not in init("renew")
     replace(SHARED, "ETCD_PEER_CERT_ALLOWED_CN", "# ")

@@ -236,3 +236,13 @@ def test_successor_cannot_be_changed_or_lost_unnoticed() -> None:
     (ADMIN / "next-peer-ca-key.pem").unlink()
     with pytest.raises(InitError, match=r"next-peer-ca-key\.pem is missing"):
         advance()
+
+
+def test_every_ca_above_the_old_one_is_dropped() -> None:
+    create()
+    chain = [company.authority(*names) for names in (["root"], ["mid", "root"], ["old", "mid"])]
+    company.install("old", ADMIN / "ca", "".join(chain))
+    init("renew")
+    company.install("new", ADMIN / "next-ca", successor := company.authority("new"))
+    rotate()
+    assert (ADMIN / "ca.pem").read_text() == successor

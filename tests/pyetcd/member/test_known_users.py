@@ -1,5 +1,6 @@
 """A member without a quorum sets its log level, unless it cannot know who may do that."""
 
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -9,6 +10,7 @@ import pytest
 import raft
 from pyetcd.member.known_users import KnownUsers
 from pyetcd.server.commands import encode
+from pyetcd.v2.commands import DeleteUser
 from pyetcd.v3.machine.commands import EnableAuth, RenewToken
 from pyetcd.v3.machine.users import V3Auth
 from tests.pyetcd.member_world import World, in_loop
@@ -16,35 +18,45 @@ from tests.pyetcd.member_world import World, in_loop
 ROUTINE = encode(0, RenewToken(b"digest"))
 
 
-@pytest.mark.parametrize(
-    ("changes", "expected"),
-    [
-        pytest.param({}, True, id="restarted"),
-        pytest.param({"applied": 1}, False, id="replaying"),
-        pytest.param({"uncommitted": encode(0, EnableAuth())}, False, id="possibly enabled"),
-        pytest.param({"uncommitted": b"?"}, False, id="unknown command"),
-        pytest.param({"password": "secret"}, False, id="root password"),
-        pytest.param({"password": "secret", "enabled": True}, True, id="root password in force"),
-        pytest.param({"urls": ()}, False, id="joining"),
-        pytest.param({"urls": (), "founder": True}, True, id="new cluster"),
-        pytest.param({"urls": (), "founder": True, "leaders": 1}, False, id="late initial member"),
-    ],
-)
-def test_users_are_usable_only_if_none_can_be_missing(changes: Any, expected: bool) -> None:
-    server: Any = SimpleNamespace(
-        member_id=1,
-        raft_index=changes.get("applied", 2),
-        leader_changes=changes.get("leaders", 0),
-        config=SimpleNamespace(root_password=changes.get("password")),
-        cluster=SimpleNamespace(members={1: SimpleNamespace(client_urls=changes.get("urls", "u"))}),
-    )
-    auth = V3Auth()
-    auth.enabled = changes.get("enabled", False)
-    log = [ROUTINE, ROUTINE, changes.get("uncommitted", ROUTINE), ROUTINE]
-    entries = [raft.Entry(index, 1, raft.NORMAL, data, 1) for index, data in enumerate(log, 1)]
-    recovered = raft.Recovered(b"", raft.HardState(1, 0, 2), None, entries)
-    users = KnownUsers(server, auth, recovered, may_be_founder=changes.get("founder", False))
-    assert users.are_usable() is expected
+def restarted(**changes: Any) -> Any:
+    server = {
+        "member_id": 1,
+        "raft_index": 0,
+        "leader_changes": 0,
+        "config": SimpleNamespace(root_password=None),
+        "cluster": SimpleNamespace(members={1: SimpleNamespace(client_urls=("url",))}),
+    }
+    return SimpleNamespace(**server | changes)
+
+
+@pytest.mark.slow
+def test_committed_entries_and_all_that_may_change_users_must_be_applied() -> None:
+    changes = [encode(0, EnableAuth()), encode(0, DeleteUser("ann")), b"unknown"]
+    for log in product([ROUTINE, b"", *changes], repeat=3):
+        entries = [
+            raft.Entry(index, 1, raft.NORMAL if data else raft.NOOP, data)
+            for index, data in enumerate(log, 1)
+        ]
+        for commit, applied in product(range(5), repeat=2):
+            recovered = raft.Recovered(b"", raft.HardState(1, 0, commit), None, entries)
+            server = restarted(raft_index=applied)
+            users = KnownUsers(server, V3Auth(), recovered, may_be_founder=False)
+            assert users.are_usable() is (applied >= commit and not {*log[applied:]} & {*changes})
+
+
+@pytest.mark.parametrize("urls", [None, (), ("url",)])
+def test_member_must_have_caught_up_once_or_be_founding_its_cluster(urls) -> None:
+    members = {2: SimpleNamespace(client_urls=("other",))}
+    if urls is not None:
+        members[1] = SimpleNamespace(client_urls=urls)
+    recovered = raft.Recovered(b"", raft.HardState(1, 0, 0), None, [])
+    for has_password, is_enabled, is_founder, saw_leader in product((False, True), repeat=4):
+        server, auth = restarted(leader_changes=int(saw_leader)), V3Auth()
+        server.config.root_password = "secret" if has_password else None
+        server.cluster.members, auth.enabled = members, is_enabled
+        users = KnownUsers(server, auth, recovered, may_be_founder=is_founder)
+        is_current = bool(urls) or (is_founder and not saw_leader)
+        assert users.are_usable() is (is_current and (is_enabled or not has_password))
 
 
 @pytest.mark.slow

@@ -18,6 +18,7 @@ from pyetcd.http import ListenError
 from pyetcd.member import Member, bootstrap
 from pyetcd.member.assembly import has_client_data
 from pyetcd.member.initial_root import locking_commands
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server.commands import COMMAND_VERSION, Command
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.shared_root import LOCKED
@@ -461,9 +462,14 @@ async def test_member_without_v2_api_still_serves_pyetcdctl(tmp_path: Path):
         pytest.param(v3_commands.AddRole("app"), id="v3 role"),
         pytest.param(v2_commands.CreateUser("app", LOCKED, None, may_exist=False), id="v2 user"),
         pytest.param(v2_commands.CreateRole("app", ((), ()), None, None), id="v2 role"),
+        pytest.param(PutRequest(b"key"), id="v3 key"),
+        pytest.param(v3_commands.GrantLease(1, 60), id="lease"),
+        pytest.param(
+            v2_commands.Set("/_hidden", "", directory=True, ttl=None, refresh=False), id="v2 key"
+        ),
     ],
 )
-def test_users_and_roles_count_as_client_data_unless_they_are_the_initial_ones(
+def test_everything_but_the_initial_users_and_roles_counts_as_client_data(
     initial: tuple[Command, ...], command: Command
 ):
     """A member without client data discards its log when it finds an earlier cluster."""

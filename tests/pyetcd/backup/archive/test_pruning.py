@@ -119,3 +119,33 @@ def test_eviction_keeps_the_backup_that_receives_changes_and_those_before_deleti
         kept = {saved.name.file for saved in (*protected, *history[continuous - 1 :])}
         assert storage.content.keys() == kept.union(orphans if continuous == 1 else ())
         assert storage.delete_folder.called == (continuous != 1)
+
+
+@pytest.mark.parametrize("evicts", [False, True])
+@pytest.mark.parametrize("folder", [DAY, DAY + 1, 3 * DAY])
+def test_only_copy_of_a_change_survives_whenever_it_arrives(evicts, folder):
+    history, config = daily(), BackupConfig(Path(), DAY, 1, 0, 0, changes_seconds=1)
+    old, late = (f"{backup(folder).name.folder}/{change_name(index, index)}" for index in (1, 9))
+
+    def clean_up(arrival: int) -> int:
+        """Ship the file after that many listings, and return how many there were."""
+        storage, listings = stored(history, [old]), 0
+        list_files = storage.files
+
+        def files(*arguments, **options):
+            nonlocal listings
+            found, listings = list_files(*arguments, **options), listings + 1
+            if listings == arrival:
+                storage.content[late] = b"x"
+            return found
+
+        storage.files, listing = files, Listing([history], {})
+        if evicts:
+            Inventory(storage, listing, history, config, None).evict(100, 100, lambda _: True)
+        else:
+            list(prune(storage, listing, history, config, 5 * DAY))
+        assert (old in storage.content, late in storage.content) == (False, arrival > 0)
+        return listings
+
+    for earlier in range(clean_up(0)):
+        clean_up(earlier + 1)

@@ -1,10 +1,13 @@
 """What `pyetcd apply` concludes from a member's responses."""
 
 import json
+import ssl
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from ipaddress import ip_address
+from pathlib import Path
 from threading import Thread
 from unittest.mock import Mock
 
@@ -14,7 +17,7 @@ from pyetcd.deployment.apply import relay
 from pyetcd.deployment.apply.cluster import Cluster, View
 from pyetcd.deployment.apply.remote import Relay
 from pyetcd.deployment.apply.tunnel import Routes
-from pyetcd.deployment.authority import KeyPair
+from pyetcd.deployment.authority import SERVER, KeyPair
 from pyetcd.deployment.machines import Machine
 from pyetcd.testing import Server
 
@@ -120,3 +123,28 @@ def test_a_machine_that_cannot_connect_to_its_own_member_is_bypassed(url: str, r
     cluster = Cluster(read, [url], Routes({url: remote}))
     assert [len(cluster.view().probes) for _ in range(2)] == [1, 1]
     assert connect.call_count == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.2"])
+def test_a_member_is_believed_only_if_the_folders_current_ca_vouches_for_its_address(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, read: Read, host: str
+) -> None:
+    ca, other = KeyPair.new_authority("ca"), KeyPair.new_authority("other")
+    pair, bundle = ca.issue("a", [SERVER], [ip_address(host)]), {}
+    (tmp_path / "member.pem").write_bytes(pair.certificate_pem + pair.key_pem)
+    (tmp_path / "system.pem").write_bytes(ca.certificate_pem)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "system.pem"))
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(tmp_path / "member.pem")
+    with ThreadingHTTPServer(("127.0.0.1", 0), LaggingMember) as server:
+        server.socket = tls.wrap_socket(server.socket, server_side=True)
+        Thread(target=server.serve_forever, args=(0.01,)).start()
+        urls = [f"https://127.0.0.1:{server.server_port}"]
+        try:
+            cluster = Cluster(lambda name: bundle.get(name) or read(name), urls)
+            for trusted in (ca, other, ca):
+                bundle["ca.pem"] = trusted.certificate_pem
+                assert bool(cluster.view().probes) == (trusted is ca and host == "127.0.0.1")
+        finally:
+            server.shutdown()

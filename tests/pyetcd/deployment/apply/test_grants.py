@@ -1,7 +1,5 @@
 """`pyetcd init client --prefix` and `pyetcd apply` create a user and its role, once."""
 
-from functools import partial
-
 import pytest
 
 from pyetcd.client import Client
@@ -54,21 +52,6 @@ def test_later_run_does_not_bring_back_a_deleted_user(etcd: Server) -> None:
     etcd.client.user_delete("web")
     make_grants(etcd)
     assert etcd.client.user_list() == ()
-
-
-@pytest.mark.parametrize("done", [1, 2, 3, 4])
-def test_interrupted_grant_is_completed(etcd: Server, done: int) -> None:
-    init("client", "web", "--prefix", "web/")
-    steps = [
-        partial(etcd.client.role_add, "web"),
-        partial(etcd.client.user_add, "web", None),
-        partial(etcd.client.user_grant_role, "web", "web"),
-        partial(etcd.client.role_grant_permission, "web", "readwrite", "web/", prefix=True),
-    ]
-    for step in steps[:done]:
-        step()
-    make_grants(etcd)
-    assert permissions(etcd.client, "web") == [("readwrite", "web/", "web0")]
 
 
 @pytest.mark.parametrize("has_holder", [False, True])

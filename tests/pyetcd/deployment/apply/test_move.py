@@ -1,6 +1,8 @@
 """Which member's data a planned move continues from."""
 
+from contextlib import nullcontext
 from io import BytesIO
+from itertools import permutations, product
 from pathlib import Path
 
 import pytest
@@ -34,7 +36,9 @@ def test_minority_or_mixture_of_clusters_is_not_a_source() -> None:
 
 def test_interrupted_move_resumes_from_the_data_that_it_has_placed() -> None:
     placed = log_end(1, 2, 20)._replace(cluster_id=NEW, is_moved_copy=True)
-    assert choose_source([placed, log_end(3, 2, 10)], is_resumed=True) == Path("m1")
+    for ends in permutations([placed, log_end(3, 2, 10)]):
+        assert choose_source([*ends], is_resumed=True) == Path("m1")
+        assert choose_source([*ends], is_resumed=False) is None
 
 
 def test_data_of_an_interrupted_ordinary_restore_is_not_moved() -> None:
@@ -45,19 +49,19 @@ def test_data_of_an_interrupted_ordinary_restore_is_not_moved() -> None:
     )
 
 
-def test_learners_do_not_count_towards_the_quorum() -> None:
-    members = [*MEMBERS, *(Member(number, f"m{number}", (), is_learner=True) for number in (4, 5))]
-    ends = [log_end(number, 2, 20)._replace(members=members) for number in range(1, 6)]
-    assert choose_source(ends[:2], is_resumed=False) == Path("m1")
-    assert choose_source(ends[2:], is_resumed=False) is None
-
-
-@pytest.mark.parametrize("revisions", [Revisions(2, 1), Revisions(1, 2)])
-def test_later_write_through_either_api_stops_the_move(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, revisions: Revisions
+@pytest.mark.slow
+def test_later_write_of_any_member_through_either_api_stops_the_move(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    end = log_end(1, 2, 20)
-    monkeypatch.setattr(move, "read_log_end", lambda _: end._replace(cluster_id=NEW))
-    require_last_write([end], BytesIO(), "m1", tmp_path / "same")
-    with pytest.raises(StepFailed, match="m1 has later writes"):
-        require_last_write([end._replace(revisions=revisions)], BytesIO(), "m1", tmp_path / "later")
+    with pytest.raises(StepFailed, match="unreadable"):
+        require_last_write([], BytesIO(), "m1", tmp_path)
+    same = log_end(1, 2, 20)
+    monkeypatch.setattr(move, "read_log_end", lambda _: same._replace(cluster_id=NEW))
+    cases = product(range(3), range(3), (OLD, NEW), (OLD, NEW), (1, -1))
+    for number, (v2, v3, cluster, origin, order) in enumerate(cases):
+        other = log_end(2, 1, 9)._replace(
+            revisions=Revisions(v2, v3), cluster_id=cluster, origin=origin
+        )
+        is_later = origin == OLD and 2 in (v2, v3)
+        with pytest.raises(StepFailed, match="m2 has later writes") if is_later else nullcontext():
+            require_last_write([same, other][::order], BytesIO(), "m1", tmp_path / str(number))

@@ -1,5 +1,7 @@
 """Tests of the log entries that remove all other members."""
 
+from itertools import product
+
 import pytest
 
 from pyetcd.member.bootstrap import BootstrapError
@@ -124,6 +126,9 @@ async def test_running_member_of_the_cluster_is_found() -> None:
     fake = FakeNetwork()
     await require_stopped(recovered, cluster, 1, fake.network())
     assert sorted(fake.asked) == ["http://b/members", "http://new/members"]
+    later = Recovered(b"", HardState(1, 0, 10), None, [*entries, config_entry(11, REMOVE, 5)])
+    await require_stopped(later, cluster, 1, fake.network())
+    assert fake.asked[2:] == ["http://b/members"]
     # An unrelated cluster, and a new one with the same IDs in which this member has never run
     for stranger in (own._replace(id=9), own._replace(client_urls=())):
         fake.serve(Membership(8, {stranger.id: stranger, 2: cluster.members[2]}), "http://b")
@@ -131,3 +136,22 @@ async def test_running_member_of_the_cluster_is_found() -> None:
     fake.serve(cluster, "http://new")
     with pytest.raises(BootstrapError, match="another member of the cluster is running"):
         await require_stopped(recovered, cluster, 1, fake.network())
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio
+async def test_any_url_of_any_voter_or_learner_reveals_a_running_member() -> None:
+    urls = [f"http://a:{port}" for port in range(1, 7)]
+    own = Member(2, "a", ("http://a",), client_urls=("http://a:2379",))
+    cluster = Membership(7, {1: Member(1, "b", tuple(urls[:2]), is_learner=True), 2: own})
+    added = AddLearner(3, tuple(urls[2:4]), 1), AddMember(4, "", tuple(urls[4:]))
+    entries = [
+        Entry(index, 1, CONFIG, encode_change(config_change(0, command)))
+        for index, command in enumerate((RemoveMember(8), ReplaceMember(9, 8, 2), *added), 1)
+    ]
+    for url, commit in product(urls, (0, 4)):
+        fake, recovered = FakeNetwork(), Recovered(b"", HardState(1, 0, commit), None, entries)
+        fake.serve(Membership(8, {9: own._replace(id=9)}), *urls)
+        fake.serve(cluster, url)
+        with pytest.raises(BootstrapError, match="another member of the cluster is running"):
+            await require_stopped(recovered, cluster, own.id, fake.network())

@@ -4,6 +4,7 @@ import asyncio
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -14,7 +15,7 @@ from pyetcd.config import parse
 from pyetcd.member.bootstrap import BootstrapError, Hooks, Identity, Plan, Start, plan
 from pyetcd.member.bootstrap.founding import BACKUP_SECONDS, QUIET_SECONDS, Founding
 from pyetcd.member.bootstrap.remote import Finding, look
-from pyetcd.member.bootstrap.without_data import Waiting
+from pyetcd.member.bootstrap.without_data import Dialer, Waiting
 from pyetcd.server.cluster.membership import Membership, cluster_id
 from pyetcd.server.cluster.peer_pages import Answer
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
@@ -77,6 +78,61 @@ async def test_obstacle_restarts_the_quiet_period() -> None:
     pair.is_other_up = True
     assert isinstance(await pair.run(0.75 * QUIET_SECONDS), str)
     assert isinstance(await pair.run(0.5 * QUIET_SECONDS), Identity)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("side", ["own", "other"])
+@pytest.mark.parametrize(
+    ("attribute", "value"),
+    [
+        ("flags_id", 1),
+        ("has_unusable_data", True),
+        ("obstacle", "is listing its backups"),
+        ("backup", NewestBackup("backup.db")),
+        ("dialers", {Dialer(9, (A,)), Dialer(9, (B, C))}),
+    ],
+)
+@virtual
+async def test_sign_of_data_on_any_member_restarts_the_quiet_period(side, attribute, value) -> None:
+    pair = Pair()
+    pair.own.dialers = {Dialer(9, (A, B))}  # These have lost their data since.
+    assert isinstance(await pair.run(QUIET_SECONDS), str)
+    with patch.object(getattr(pair, side), attribute, value):
+        assert isinstance(await pair.run(2 * QUIET_SECONDS), str)
+        assert not pair.own.is_creating
+    assert isinstance(await pair.run(QUIET_SECONDS), str)
+    assert isinstance(await pair.run(0.25), Identity)
+
+
+@virtual
+async def test_members_must_keep_distinct_ids_for_the_whole_quiet_period() -> None:
+    pair = Pair()
+    for other_id in (2, 1, 1, 2, 3):
+        pair.other.member = pair.other.member._replace(id=other_id)
+        assert isinstance(await pair.run(QUIET_SECONDS), str)
+    assert [member.id for member in (await pair.run(0.25)).members] == [1, 3]
+
+
+@pytest.mark.parametrize("is_dialed", [False, True])
+@virtual
+async def test_every_member_must_respond_at_one_of_its_urls(is_dialed: bool) -> None:
+    flags = Membership.initial(parse_urls_map(f"{PEERS},a={A}0,b={B}0,c={C}0"), "token")
+    own, *others = (
+        Waiting(member._replace(peer_urls=member.peer_urls[1:]), flags.id)
+        for member in flags.in_order()
+    )
+    own.dialers = {Dialer(9, others[0].member.peer_urls)} if is_dialed else set()
+    await asyncio.sleep(10)
+    hooks, findings = Hooks(on_first_start=Mock()), [other.describe() for other in others]
+    founding = Founding(parse([], {}), flags, own, hooks)
+    for seconds in range(5):
+        assert "which may have the data" in await founding.advance(findings[:1])
+        assert hooks.on_first_start.called == (seconds >= QUIET_SECONDS and not is_dialed)
+        await asyncio.sleep(1)
+    for _ in range(round(QUIET_SECONDS)):
+        assert isinstance(await founding.advance(findings), str)
+        await asyncio.sleep(1)
+    assert (await founding.advance(findings)).members == tuple(flags.in_order())
 
 
 @virtual

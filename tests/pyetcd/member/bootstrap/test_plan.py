@@ -1,5 +1,7 @@
 """Tests of the three ways to start, and of the errors that prevent a start."""
 
+from itertools import product
+
 import pytest
 
 from pyetcd.base.parsers.urls import parse_urls_map
@@ -90,16 +92,33 @@ async def test_initial_member_that_finds_another_cluster_is_rejected() -> None:
     assert line.endswith(f"to join them, set {JOINING}")
 
 
-async def test_remnant_of_a_lost_cluster_does_not_prevent_a_new_one() -> None:
-    """Its members then see a cluster ID mismatch, and their start scripts let them join again."""
-    started = Member(1, "a", (A,), ("http://1.0.0.1:2",))
-    fake = FakeNetwork()
-    never_started = Member(2, "", (B,))
-    lost = Membership(0xFEED, {**RUNNING.members, 1: started, 2: never_started})
-    fake.serve(lost, C)
-    assert (await plan_of(FLAGS, fake)).start is Start.NEW
-    fake.serve(lost, B, C)
-    assert "cluster ID mismatch" in await error_of(FLAGS, fake)
+@pytest.mark.slow
+async def test_another_cluster_prevents_a_new_one_if_it_has_a_quorum_or_expects_us() -> None:
+    """The remnant of a lost one sees a cluster ID mismatch, and its scripts let it join again."""
+    for learner, unstarted, running in product(("", A, B), ("", A, B), ({B}, {C}, {B, C})):
+        members = {
+            number: Member(number, "m", (url,), (url,) * (url != unstarted), 0, url == learner)
+            for number, url in enumerate((B, A, C), 1)
+        }
+        fake, voters = FakeNetwork(), {A, B, C} - {learner}
+        fake.serve(Membership(0xFEED, members), *running)
+        if unstarted == A or len(voters & running) > len(voters - running):
+            assert "cluster ID mismatch" in await error_of(FLAGS, fake)
+        else:
+            assert (await plan_of(FLAGS, fake)).start is Start.NEW
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lagging", [B, C])
+@pytest.mark.parametrize(("name", "url"), [("a", A), ("d", "http://1.0.0.4:1")])
+async def test_lagging_peer_does_not_hide_that_a_member_has_run_before(lagging, name, url) -> None:
+    peers = f"{PEERS},d=http://1.0.0.4:1"
+    known, fake = Membership.initial(parse_urls_map(peers), "etcd-cluster"), FakeNetwork()
+    fake.serve(known, lagging)
+    known.publish(known.by_name(name).id, name, (url,), 1)
+    fake.serve(known, *{B, C} - {lagging})
+    flags = f"-name {name} -initial-advertise-peer-urls {url} -initial-cluster {peers}"
+    assert "has already been bootstrapped" in await error_of(flags, fake)
 
 
 async def test_removed_initial_member_does_not_reuse_its_previous_id() -> None:

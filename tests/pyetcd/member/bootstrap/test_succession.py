@@ -1,6 +1,9 @@
 """When a newly bootstrapped cluster yields to an earlier one that counts on its machines."""
 
 import asyncio
+from contextlib import nullcontext
+from itertools import product
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
@@ -8,43 +11,55 @@ from unittest.mock import Mock
 import pytest
 
 from pyetcd.config import parse
-from pyetcd.member.bootstrap.succession import find_rival, is_superseded
+from pyetcd.member.bootstrap.succession import (
+    check_conflict,
+    find_rival,
+    may_have_rival,
+)
 from pyetcd.member.bootstrap.succession_watch import SuccessionWatch
-from pyetcd.server.cluster.membership import MAX_ID, Member, Membership
-from pyetcd.server.startup.identity import Identity
+from pyetcd.server.cluster.membership import MAX_EXACT_ID, MAX_ID, Member, Membership
+from pyetcd.server.startup.identity import BootstrapError, Identity
 from raft.transport.handshake import Hello
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
 from tests.support.virtual_time import virtual
 
 
-def cluster_on(cluster_id: int, hosts: str) -> Membership:
+def cluster_on(cluster_id: int, hosts: str, learners: str = "") -> Membership:
     members = [
         Member(cluster_id + at, host, (f"http://{host}:2380",), (f"http://{host}:2379",))
         for at, host in enumerate(hosts)
     ]
+    members = [member._replace(is_learner=member.name in learners) for member in members]
     return Membership(cluster_id, {member.id: member for member in members})
 
 
-@pytest.mark.parametrize(
-    ("hosts", "running", "yields"),
-    [
-        ("abcd", "cd", False),
-        ("acd", "cd", True),
-        ("acd", "", False),
-        ("abcdef", "def", True),
-        ("abcdxf", "dxf", False),
-    ],
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("our_learners", ["", "y", "xy", "axy"])
+@pytest.mark.parametrize(("hosts", "learners"), [("bcxa", ""), ("bcxa", "ab"), ("bcdxfa", "")])
 @virtual
 async def test_member_yields_only_to_a_rival_cluster_with_a_quorum_or_as_many_machines(
-    hosts: str, running: str, yields: bool
+    our_learners: str, hosts: str, learners: str
 ) -> None:
-    ours, rival = cluster_on(100, "axy"), cluster_on(200, hosts)
-    urls = tuple(f"http://{host}:2380" for host in running)
-    network = FakeNetwork()
-    network.serve(rival, *urls)
-    hello = Hello(rival.id, sender=202, recipient=200, text="", peer_urls=urls[:1])
-    assert bool(await find_rival(hello, ours.members[100], ours, network.network())) == yields
+    ours, rival = cluster_on(100, "axy", our_learners), cluster_on(200, hosts, learners)
+    views = {"lists us": rival, "has removed us": cluster_on(200, hosts[:-1], learners)}
+    voters = {*hosts} - {*learners}
+    hello = Hello(rival.id, sender=202, recipient=200, text="", peer_urls=("http://x:2380",))
+    for chosen in product([*views, "is down"], repeat=4):
+        states, network = dict(zip("bcdx", chosen, strict=True)), FakeNetwork()
+        for host, state in states.items():
+            if state in views:
+                network.serve(views[state], f"http://{host}:2380")
+        ayes, noes = ({host for host in voters if states.get(host) == state} for state in views)
+        is_large = 2 * len(ayes) > len(voters) or len(ayes - {"x"}) >= (3 - len(our_learners) or 1)
+        yields = states["x"] == "lists us" and len(ayes) > len(noes) and is_large
+        found = await find_rival(hello, ours.members[100], ours, network.network())
+        assert (found != "") == yields
+
+
+def test_only_a_cluster_whose_ids_are_all_random_can_have_a_rival() -> None:
+    for ids in product((MAX_EXACT_ID, MAX_EXACT_ID + 1), repeat=2):
+        members = tuple(Member(number, "", ()) for number in ids)
+        assert may_have_rival(Identity(1, 1, "a", "", False, members)) == ({*ids} == {MAX_EXACT_ID})
 
 
 async def yields_to(lists: dict[str, Member | None]) -> bool:
@@ -71,6 +86,7 @@ ENTRIES = {
     "published learner": (PUBLISHED._replace(is_learner=True), True),
     "unfinished replacement": (ENTRY._replace(is_learner=True), True),
     "unfinished automatic bootstrap or restore": (ENTRY, True),
+    "highest random ID": (ENTRY._replace(id=MAX_EXACT_ID), True),
     "only listed in a restore or a static bootstrap": (ENTRY._replace(id=MAX_ID), False),
     "added but never started": (ENTRY._replace(name=""), False),
     "added as a learner but never started": (ENTRY._replace(name="", is_learner=True), False),
@@ -124,13 +140,71 @@ async def test_rival_that_was_too_small_is_checked_again() -> None:
     assert "expects its member a here" in str(failures[0])
 
 
-@pytest.mark.parametrize(("cluster_id", "expected"), [(100, True), (200, False)])
+def watched(ours: Membership, network: FakeNetwork, *flags: str, has_data: bool = True):
+    """Return the watch of member `a`, and a mock of its server and its disk."""
+    member = Mock(cluster=ours)
+    own_url = "--initial-advertise-peer-urls=http://a:2380"
+    member.config = parse(["--name=a", own_url, *flags], {})
+    identity = Identity(100, ours.id, "a", "", False, tuple(ours.in_order()))
+    watch = SuccessionWatch(
+        member,
+        identity,
+        member,
+        network.network(),
+        has_client_data=lambda: has_data,
+        fail=member.end,
+    )
+    return watch, member
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("hosts", "learners"), [("a", ""), ("ax", ""), ("ax", "x")])
+@pytest.mark.parametrize("is_ready", [False, True])
+@pytest.mark.parametrize("has_data", [False, True])
 @virtual
-async def test_removed_member_is_superseded_only_within_its_own_cluster(
-    cluster_id: int, expected: bool
+async def test_member_gives_up_its_log_for_a_rival_only_if_its_cluster_is_certainly_empty(
+    tmp_path: Path, hosts: str, learners: str, is_ready: bool, has_data: bool
 ) -> None:
-    """A superseded member gives up its log, which an unrelated cluster must not cause."""
-    ours, network = cluster_on(100, "abc"), FakeNetwork()
-    network.serve(Membership(cluster_id, cluster_on(200, "abc").members), "http://b:2380")
-    config = parse(["--name=a", "--data-dir=memory:"], {})
-    assert await is_superseded(ours.members[100], ours, config, network.network()) == expected
+    ours, network = cluster_on(100, hosts, learners), FakeNetwork()
+    network.serve(cluster_on(200, "acd"), "http://c:2380", "http://d:2380")
+    watch, member = watched(ours, network, f"--data-dir={tmp_path}", has_data=has_data)
+    member.is_ready = is_ready
+    member.config.member_dir.mkdir()
+    watch.on_other_cluster(Hello(200, 201, 200, text="", peer_urls=("http://c:2380",)))
+    await asyncio.sleep(10)
+    is_empty = hosts == "a" and is_ready and not has_data
+    assert member.record_log_lost.called == is_empty
+    for stop in (member.fail, member.end):
+        assert ("gives way" if is_empty else "two clusters claim") in str(stop.call_args)
+    with nullcontext() if is_empty else pytest.raises(BootstrapError, match="expects its member"):
+        check_conflict(member.config)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("informant", "bcd")
+@virtual
+async def test_removed_member_gives_up_its_log_only_for_a_successor_in_its_own_cluster(
+    informant: str,
+) -> None:
+    ours = cluster_on(100, "abc")
+    flags = "--data-dir=memory:", "--initial-cluster=a=http://a:2380,d=http://d:2380"
+    for cluster_id, entry_id, name, host, delay in product(
+        (100, 200), (100, 300), ("a", "", "z"), "az", (0, 3.5)
+    ):
+        network = FakeNetwork()
+        network.serve(ours, "http://b:2380")  # It has not heard of the removal yet.
+        members = cluster_on(50, "bc").members
+        network.serve(Membership(100, members), "http://a:2380")
+        if not delay and informant != "b":  # Now b lacks only the successor.
+            network.serve(Membership(100, members), "http://b:2380")
+        entry = Member(entry_id, name, (f"http://{host}:2380",))
+        watch, member = watched(ours, network, *flags)
+        watch.on_removed(member.shut_down)
+        await asyncio.sleep(delay)
+        network.serve(
+            Membership(cluster_id, members | {entry_id: entry}), f"http://{informant}:2380"
+        )
+        await asyncio.sleep(10)
+        expected = (cluster_id, entry_id, host) == (100, 300, "a") and name != "z"
+        assert watch.is_superseded == member.record_log_lost.called == expected
+        assert member.shut_down.called

@@ -1,0 +1,154 @@
+"""However copies of the folder are merged, a revocation covers all that was issued without it."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import product
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+from typing import NamedTuple
+
+import pytest
+
+from pyetcd.deployment.authority import CLIENT, KeyPair
+from pyetcd.deployment.draft import Record
+from pyetcd.deployment.history import FOUND, ISSUED, SUPPLIED, History, Origin
+from pyetcd.deployment.layout import LEDGER
+from pyetcd.deployment.ledger import Ledger
+
+pytestmark = pytest.mark.slow
+
+HOLDERS, FILES = ("clients/app", "clients/app2"), ("client.pem", "peer.pem")
+CAS = [KeyPair.new_authority(name) for name in FILES]
+
+
+class Fact(NamedTuple):
+    """A certificate and the steps that its issuer knew of, or without a file, a revocation."""
+
+    holder: str
+    file: str = ""
+    serial: int = 0
+    known: frozenset[int] = frozenset()
+
+
+class Copy:
+    """The draft of a folder in memory, and a model of what it knows, by the number of each step."""
+
+    def __init__(self, admin: Path) -> None:
+        self.state = SimpleNamespace(identity="cluster", certificates=[], runs=[], gaps={})
+        self.facts: dict[int, Fact] = {}
+        self.notes: list[str] = []
+        self._path, self._files = admin / LEDGER, {}
+        self.read, self.write, self.note = (
+            self._files.get,
+            self._files.__setitem__,
+            self.notes.append,
+        )
+
+    def text(self, path: Path) -> str:
+        return self.read(path, b"").decode()
+
+    def pull(self, other: "Copy") -> None:
+        self.write(self._path, self.read(self._path, b"") + other.read(self._path, b""))
+        self.facts |= other.facts
+
+    @contextmanager
+    def command(self, listed: tuple[str, ...] = HOLDERS) -> Iterator[Ledger]:
+        ledger = Ledger(self, self._path.parent)
+        ledger.reconcile([ca.certificate for ca in CAS], listed)
+        yield ledger
+        ledger.write()
+
+    def certificates(self, holder: str) -> dict[Fact, bool]:
+        """Return whether each certificate of a holder is valid, from the oldest."""
+        own = {step: fact for step, fact in sorted(self.facts.items()) if fact.holder == holder}
+        revocations = {step for step in own if not own[step].file}
+        return {fact: revocations <= fact.known for fact in own.values() if fact.file}
+
+
+def check(copy: Copy, ledger: Ledger) -> None:
+    for holder, file in product(HOLDERS, FILES):
+        expected = copy.certificates(holder)
+        found = {one.number: not one.revoked_at for one in ledger.records if one.holder == holder}
+        assert found == {fact.serial: is_valid for fact, is_valid in expected.items()}
+        assert (holder in ledger.locked_out()) == ({*expected.values()} == {False})
+        valid = [fact.serial for fact in expected if expected[fact] and fact.file == file]
+        assert [*ledger.current(holder, file)] == valid[-1:]
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_copies_agree_with_a_model(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    random, copies = Random(seed), [Copy(tmp_path), Copy(tmp_path)]
+    for step in range(1, 30):
+        monkeypatch.setattr("pyetcd.deployment.ledger.time", SimpleNamespace(time=step.__float__))
+        (copy, other), holder = random.sample(copies, 2), random.choice(HOLDERS)
+        if random.random() < 0.3:
+            copy.pull(other)
+        dates = {
+            record: record.revoked_at for record in copy.state.certificates if record.revoked_at
+        }
+        with copy.command() as ledger:
+            check(copy, ledger)
+            if (action := random.choice([*FILES, "revoke", "revoke again"])) in FILES:
+                certificate = random.choice(CAS).issue("app", [CLIENT]).certificate
+                assert not ledger.knows(certificate)
+                serial = ledger.add(holder, action, certificate, ISSUED).number
+                assert ledger.knows(certificate)
+                copy.facts[step] = Fact(holder, action, serial, frozenset(copy.facts))
+            else:
+                again, affected = action == "revoke again", copy.certificates(holder)
+                assert len(ledger.revoke(holder.__eq__, again=again)) == len(affected)
+                if any(again or is_valid for is_valid in affected.values()):
+                    copy.facts[step] = Fact(holder)
+            check(copy, ledger)
+        assert all(record.revoked_at == date for record, date in dates.items())
+
+
+def test_certificate_that_is_found_again_stays_revoked_whatever_the_clock_says(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyetcd.deployment.ledger.time", SimpleNamespace(time=float))
+    place = HOLDERS[0], FILES[0]
+    lost, old, new, twin = (CAS[0].issue("app", [CLIENT]).certificate for _ in range(4))
+    with Copy(tmp_path).command() as ledger:
+        ledger.add(*place, lost)
+        ledger.revoke(bool)
+        ledger.add(*place, lost)
+        assert not ledger.current(*place)
+        ledger.add(*place, old)
+        ledger.add(*place, twin, beside=ledger.add(*place, new))
+        assert ledger.current(*place).keys() == {new.serial_number, twin.serial_number}
+
+
+@pytest.mark.parametrize("listed", [(), HOLDERS])
+def test_certificates_that_an_earlier_release_recorded_need_a_listed_holder(
+    tmp_path, listed
+) -> None:
+    copy = Copy(tmp_path)
+    with copy.command() as ledger:
+        ledger.add(HOLDERS[0], FILES[0], CAS[0].certificate)
+        ledger.revoke(bool)
+    copy.state.certificates += [Record(HOLDERS[0], FILES[0], serial, "", "ca") for serial in "12"]
+    with copy.command(listed) as ledger:
+        assert [bool(record.revoked_at) for record in ledger.records] == [True, *[not listed] * 2]
+    assert bool(copy.notes) == (not listed)
+
+
+@pytest.mark.parametrize("issuer", ["", "untrusted"])
+@pytest.mark.parametrize("source", [FOUND, ISSUED, SUPPLIED])
+def test_certificate_that_may_work_is_revoked_if_any_copy_had_it_before(
+    tmp_path, issuer, source
+) -> None:
+    record, revocation = Record(HOLDERS[0], FILES[0], "1", "", issuer), "2026-01-01T00:00:00+00:00"
+    for knew in product((set(), {revocation}), repeat=2):
+        copy, history, lines = Copy(tmp_path), History(), []
+        history.revocations[record.holder].add(revocation)
+        for after in knew:
+            history.origins[record] = Origin(source, 1, after)
+            lines += history.lines()
+        copy.write(tmp_path / LEDGER, "\n".join(lines).encode())
+        may_work = not issuer or source == SUPPLIED
+        with copy.command() as ledger:
+            assert [not found.revoked_at for found in ledger.records] == [all(knew)] * may_work

@@ -67,11 +67,16 @@ def running(name: str) -> AbstractContextManager[object]:
     return lock_storage(storage)
 
 
+def create_anew() -> None:
+    """Prepare a cluster of `MEMBERS` with the client `app`."""
+    init(*MEMBERS)
+    init("client", "app")
+
+
 def create() -> None:
-    """Prepare a cluster of `MEMBERS` with the client `app`. Later calls copy the first one."""
+    """Like `create_anew`, but later calls copy the first one, so nothing may be patched."""
     if not _created:
-        init(*MEMBERS)
-        init("client", "app")
+        create_anew()
         _created.update(contents(CLUSTER))
     restore(_created)
 

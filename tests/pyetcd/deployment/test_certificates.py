@@ -21,6 +21,7 @@ from tests.pyetcd.deployment.clusters import (
     change,
     connects,
     create,
+    create_anew,
     init,
     reach,
     refusal,
@@ -63,7 +64,7 @@ def test_damaged_ca_is_reported_until_it_is_restored() -> None:
 def test_expiring_ca_is_extended_without_breaking_trust(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(authority, "CA_LIFETIME", timedelta(days=800))
-        create()
+        create_anew()
     old = shutil.copytree(CLUSTER, Path("old"))
     append(ADMIN / "ca.pem", "# A comment\n")
     monkeypatch.setattr(authority, "LIFETIME", timedelta(days=801))
@@ -159,7 +160,7 @@ def test_expired_certificates_are_replaced_but_an_expired_ca_is_refused(
 ) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(authority, "LIFETIME", timedelta(hours=-1))
-        create()
+        create_anew()
         patch.setattr(authority, "CA_LIFETIME", timedelta(hours=-1))
         expired = authority.KeyPair.new_authority("company")
     change(ClusterFolder.generate)

@@ -152,3 +152,12 @@ def test_certificate_that_may_work_is_revoked_if_any_copy_had_it_before(
         may_work = not issuer or source == SUPPLIED
         with copy.command() as ledger:
             assert [not found.revoked_at for found in ledger.records] == [all(knew)] * may_work
+
+
+def test_dropping_a_ca_forgets_only_its_certificates_and_locks_out_nobody(tmp_path: Path) -> None:
+    with Copy(tmp_path).command() as ledger:
+        for holder, ca in zip(HOLDERS, CAS, strict=True):
+            ledger.add(holder, FILES[0], ca.issue("app", [CLIENT]).certificate)
+        ledger.forget(CAS[0])
+        assert [record.holder for record in ledger.records] == [HOLDERS[1]]
+        assert not ledger.locked_out()

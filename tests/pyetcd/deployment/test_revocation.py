@@ -306,3 +306,12 @@ def test_certificate_of_a_proxy_never_names_a_user() -> None:
     init("revoke", "root")
     assert is_revoked(delivered / "client.pem")
     init("client", "root")
+
+
+def test_folder_of_an_unlisted_client_is_called_revoked_only_if_it_is() -> None:
+    create()
+    spare = shutil.copytree(APP, APP.with_name("spare"))
+    init("revoke", "node2")
+    assert f"{spare} is not updated" in init("renew")
+    init("revoke", "app")
+    assert f"{spare} has been revoked" in init("renew")

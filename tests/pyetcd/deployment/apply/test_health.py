@@ -24,6 +24,10 @@ def issue(check: str, member: str = "", severity: str = "warning") -> Issue:
         (NEARLY_FULL, OVERFULL, True),
         (NEARLY_FULL, ALARM, True),
         (ALARM, NEARLY_FULL, False),
+        (ALARM, ALARM, False),
+        (None, ALARM._replace(member="faulty"), True),
+        (issue("memory", "b"), ALARM, True),
+        (issue("memory"), issue("backup"), True),
         (None, issue("mixed_versions"), False),
         (None, issue("slow_disk", "a"), False),
         (None, issue("member_down", "b"), True),
@@ -41,7 +45,9 @@ def issue(check: str, member: str = "", severity: str = "warning") -> Issue:
 def test_only_a_new_or_more_severe_issue_counts(
     before: Issue | None, after: Issue, is_worse: bool
 ) -> None:
-    earlier, later = Health("", "", 1, (before,) if before else ()), Health("", "", 1, (after,))
+    known = issue("backup", "c")
+    earlier = Health("", "", 1, (known, before) if before else (known,))
+    later = Health("", "", 1, (known, after))
     assert find_regressions(earlier, later, "a", ["faulty"]) == [after] * is_worse
 
 

@@ -438,6 +438,26 @@ def test_a_member_that_the_quorum_depends_on_is_reverted_only_if_it_exits(
     assert ("revert restart node2" in result.events) == is_reverted
 
 
+@pytest.mark.parametrize("names", [["node3"], ["node2", "node3"]])
+def test_every_member_that_exits_in_a_joint_start_is_reverted(lab: Lab, names: list[str]) -> None:
+    lab.deploy()
+    for number in (1, 2, 3):
+        lab.world.host(number).stop()
+    for name in names:
+        lab.set(CRASHING, f"members/{name}.env")
+    reverts = [event for event in lab.fail().events if event.startswith("revert")]
+    assert reverts == [f"revert restart {name}" for name in names]
+
+
+def test_a_joint_start_goes_on_without_a_machine_that_cannot_be_changed(lab: Lab) -> None:
+    lab.deploy()
+    for number in (1, 2, 3):
+        lab.world.host(number).stop()
+    lab.set(SETTING)
+    when(lab, "before activate restart node1", fail_step)
+    assert "the folder was applied only to the other machines" in lab.fail().output
+
+
 def test_a_member_that_the_regained_quorum_needs_still_gets_new_certificates(lab: Lab) -> None:
     lab.deploy()
     lab.world.host(2).stop()

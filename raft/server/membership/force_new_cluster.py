@@ -70,9 +70,9 @@ def remove_others(
     if server_id in configuration.learners:
         # Promote this server first, because the cluster must always have a voter.
         singles.insert(0, Change(ADD_VOTER, server_id))
-    if not singles:
-        return others, None
     changes += [ConfigChange((single,), context_of(single)) for single in singles]
+    if not changes:
+        return others, None
     last = recovered.entries[-1] if recovered.entries else recovered.snapshot
     assert last is not None, "a log with servers is not empty"
     # Use a new term, so that no other log can have different entries with the same index and term.

@@ -27,6 +27,7 @@ CHANGES = [
     # These lead to joint configurations.
     (Change(ADD_VOTER, 4), Change(ADD_LEARNER, 3), Change(REMOVE, 1)),
     (Change(ADD_VOTER, 4), Change(ADD_LEARNER, 1)),
+    (Change(ADD_VOTER, 4), Change(REMOVE, 1)),
 ]
 
 

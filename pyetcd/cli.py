@@ -354,7 +354,7 @@ def _with_advice(error: Exception) -> str:
         reason = reason.lower()
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
         advice = "free some space" if is_full else "check the path and its permissions"
-        if isinstance(error, PermissionError) and sys.platform != "win32":
+        if isinstance(error, PermissionError):
             advice += f": {_ownership_advice(Path(error.filename))}"
         return f"cannot use {error.filename}: {reason}; {advice}"
     if isinstance(error, CorruptRecord):
@@ -369,7 +369,8 @@ def _with_advice(error: Exception) -> str:
 
 
 def _ownership_advice(path: Path) -> str:
-    assert sys.platform != "win32"
+    if sys.platform == "win32":
+        return f"pyetcd needs to read and write {path}"
     path = path.absolute()
     visible = next(filter(os.path.exists, (path, *path.parents)))
     user, owner = os.geteuid(), visible.stat().st_uid

@@ -13,6 +13,7 @@ another file system, so it has its own `.takeover` and `etcd-original`.
 """
 
 import logging
+import os
 import secrets
 import shutil
 from collections.abc import Iterator
@@ -62,7 +63,7 @@ class _Takeover:
     def __init__(self, config: Config, memory: Plan) -> None:
         self._config, self._memory = config, memory
         data_dir, wal_dir = config.data_dir, config.wal_dir.resolve()
-        is_separate = wal_dir != data_dir.resolve() / "member" / "wal" or wal_dir.is_mount()
+        is_separate = wal_dir != data_dir.resolve() / "member" / "wal" or os.path.ismount(wal_dir)
         self._storage = StorageConfig(data_dir, wal_dir if is_separate else None)
         # The data directory comes last, because its contents show which steps are complete.
         self._roots = [wal_dir, data_dir] if is_separate else [data_dir]

@@ -309,7 +309,7 @@ def test_original_is_complete_and_private_and_the_log_says_where_it_is(
 
 @pytest.mark.slow
 def test_no_file_leaves_a_log_directory_that_is_a_mount_point(config: Config, monkeypatch) -> None:
-    monkeypatch.setattr(Path, "is_mount", lambda path: path == config.wal_dir)
+    monkeypatch.setattr("os.path.ismount", lambda path: path == config.wal_dir)
     take_over(config, MEMORY)
     assert_converted(config)
     assert any(config.wal_dir.glob("etcd-original/*.wal"))

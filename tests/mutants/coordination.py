@@ -32,12 +32,12 @@ async def win_a_free_lock_without_owning_its_key(
 ) -> _Claim:
     """A call that timed out cannot withdraw the key with which its retry has won a free lock."""
     entered = await service.ask(service.kv.txn, entry, call)
+    revision = entered.header.revision
     if entered.succeeded:
-        revision = entered.header.revision
-        return _Claim(revision, revision, entered.header, may_withdraw=True)
+        return _Claim(revision, revision, revision, may_withdraw=True)
     (found,) = entered.responses[0].response_range.kvs
     if queue.newest_before(found.create_revision) is None:
-        return _Claim(found.create_revision, found.mod_revision, entered.header, may_withdraw=False)
+        return _Claim(found.create_revision, found.mod_revision, revision, may_withdraw=False)
     return await claim(service, queue, entry, put, call)
 
 

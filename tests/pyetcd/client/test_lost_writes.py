@@ -1,5 +1,9 @@
 """No client or command repeats a write whose response is lost, or lets a failover repeat it."""
 
+import io
+from pathlib import Path
+
+import click
 import pytest
 
 from pyetcd.client import Client, Compare, Put, Unavailable, etcd3, v2
@@ -32,7 +36,28 @@ ETCD3_WRITES = [
     *((name, 1) for name in ("compact", "remove_member", "revoke_lease")),
 ]
 V2_WRITES = [("set", "k", "v"), ("create_in_order", "d", "v"), ("set_dir", "d"), ("delete", "k")]
-COMMANDS = ["put k v", "del k", "lease revoke 1", "user delete u", "role add r", "compaction 1"]
+COMMANDS = [
+    *("put k v", "del k", "lease revoke 1", "compaction 1", "auth enable", "auth disable"),
+    *("user add u:p", "user delete u", "user grant-role u r", "user revoke-role u r"),
+    *("user passwd u", "lease grant 60", "put k v --ttl 60"),
+    *("role add r", "role delete r"),
+    *("role grant-permission r read k", "role revoke-permission r k"),
+    *("member remove 1", "member promote 1", "downgrade enable 3.5", "downgrade cancel"),
+    *(f"member {verb} 1 --peer-urls=http://localhost:2380" for verb in ("add", "update")),
+    *(f"--no-sync {verb} k v" for verb in ("set", "mk", "update")),
+    *(f"--no-sync {verb} k" for verb in ("rm", "mkdir", "setdir", "updatedir", "rmdir")),
+]
+# Commands that may read first, and how many writes each makes if a batch holds one key
+KEY_COMMANDS = {
+    **dict.fromkeys(["txn", "edit a/1", "undelete gone", "del --prefix a/"], 1),
+    **dict.fromkeys(["revert a/1 --to {revision}", "revert --prefix a/ --to {revision}"], 1),
+    **{
+        f"{verb} {keys}": writes
+        for verb in ("cp", "cp --overwrite", "mv", "mv --overwrite")
+        for keys, writes in (("a/1 b", 1), ("--prefix a/ b/", 2))
+    },
+    "import keys.json": 2,
+}
 
 
 @pytest.fixture
@@ -79,6 +104,44 @@ async def test_v2_write_is_sent_once(etcd, repeatable):
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_write_of_a_command_is_sent_once(etcd, repeatable, capsys, command):
+def test_write_of_a_command_is_sent_once(etcd, repeatable, capsys, monkeypatch, command):
+    monkeypatch.setattr("pyetcd.ctl.v3.auth._new_password", lambda *_: "password")
     assert run(["--endpoints", etcd.url, *command.split()]) != 0
     assert (repeatable, "may have been applied" in capsys.readouterr().err) == ([False], True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("command", "lost"),
+    [(command, lost) for command, writes in KEY_COMMANDS.items() for lost in range(1, writes + 1)],
+)
+def test_command_stops_at_whichever_write_loses_its_response(
+    etcd, monkeypatch, tmp_path, command, lost
+):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 1)
+    monkeypatch.setattr("sys.stdin", io.StringIO("\nput k v\n\n\n" if command == "txn" else "y\n"))
+    monkeypatch.setattr(click, "edit", lambda filename: Path(filename).write_text("edited"))
+    Path("keys.json").write_text('{"a/1": "imported", "c": "imported"}')
+    revision = etcd.client.put("gone", "")
+    etcd.client.delete("gone")
+    start = etcd.client.txn([], [Put("a/1", ""), Put("a/2", "")]).revision
+    repeatable = []
+
+    def lossy(send):
+        async def exchange(transport, endpoint, url, request, *arguments):
+            response = await send(transport, endpoint, url, request, *arguments)
+            is_read = request.target == "/v3/kv/range"
+            if not is_read and etcd.client.get_prefix("").revision >= start + lost:
+                repeatable.append(request.repeatable)
+                raise NoAnswer(Attempt(endpoint, "reset"))
+            return response
+
+        return exchange
+
+    with monkeypatch.context() as patch:
+        for transport in (Connections, BlockingTransport):
+            patch.setattr(transport, "exchange", lossy(transport.exchange))
+        assert run(["--endpoints", etcd.url, *command.format(revision=revision).split()]) != 0
+    assert repeatable == [False]

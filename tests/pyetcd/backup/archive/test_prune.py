@@ -299,6 +299,28 @@ async def test_rival_of_the_current_cluster_is_deleted_by_name_once_it_has_stopp
         assert restored_keys(site.location) == {b"common", b"later"}
 
 
+@pytest.mark.parametrize("saved", ["changes", "full backup"])
+@virtual
+async def test_any_recent_file_shows_that_a_rival_may_be_running(
+    tmp_path: Path, saved: str
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await run_beside_a_copy(site)
+        await write(site, b"later")
+        await site.back_up()
+        await asyncio.sleep(60)
+        if saved == "changes":
+            await write(site, b"recent")
+        else:
+            site.step_clocks(HOUR)
+            await site.back_up()
+        await asyncio.sleep(2)
+        for seconds in (0, 290, 310):
+            with patch("time.time", return_value=site.now + seconds):
+                listing = ctl("snapshot", "prune", site.location, "--branch", files_of(site)[0])
+            assert ("it has just saved a file" in listing.out) == (seconds < 300), seconds
+
+
 @virtual
 async def test_listing_shows_the_writes_that_a_forced_survivor_lacked(tmp_path: Path) -> None:
     async with BackedUpSite(tmp_path, 3) as site:

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
-from itertools import count, product
+from itertools import count, cycle, product
 from random import Random
 
 import pytest
@@ -130,19 +130,34 @@ def test_retry_checks_its_own_reads_and_forgets_the_earlier_writes(client: Clien
     assert [(kv.key, kv.value) for kv in client.get_prefix("").kvs] == [("taken/2", b"1")]
 
 
-def test_reads_see_one_revision_in_every_attempt(client: Client) -> None:
-    seen = []
+@pytest.mark.asyncio
+@pytest.mark.parametrize("conditions", [[], [Compare("missing", "version", "==", 0)]])
+async def test_reads_see_one_revision_in_every_attempt(
+    async_client: AsyncClient, conditions: list[Compare]
+) -> None:
+    execute = async_client.txn
+    # Whether all keys are written after each of the next requests
+    schedule: list[bool] = []
+    puts = [Put(key, "") for key in "abc"]
+    other_keys = cycle("bc")
 
-    def read(stm: Stm) -> None:
-        first = stm.get_value("a")
-        if len(seen) < 2:
-            client.txn([], [Put(key, str(len(seen) + 1)) for key in "abc"])
-        seen.append(first + stm.get_value("c" if seen else "b"))
+    async def interfere(*parts: list[object]) -> object:
+        result = await execute(*parts)  # type: ignore[arg-type]
+        if schedule and schedule.pop(0):
+            await execute([], puts)
+        return result
+
+    async def read(stm: AsyncStm) -> None:
+        # The previous attempt has read only the first of these.
+        first, second = await stm.get("a"), await stm.get(next(other_keys))
+        assert first.mod_revision == second.mod_revision
         stm.put("done", "")
 
-    client.txn([], [Put(key, "0") for key in "abc"])
-    client.stm(read)
-    assert seen == [b"00", b"11", b"22"]
+    await execute([], puts)
+    async_client.txn = interfere  # type: ignore[assignment, method-assign]
+    for writes in product((False, True), repeat=5):
+        schedule[:] = writes
+        await async_client.stm(read, conditions=conditions)
 
 
 @pytest.mark.parametrize("handling", ["none", "wrapped", "swallowed"])

@@ -1,6 +1,6 @@
 """Commands that read before they write never lose what another client writes in between."""
 
-from itertools import count, product
+from itertools import combinations, count, product
 from pathlib import Path
 
 import click
@@ -10,6 +10,7 @@ from pyetcd.client import Put
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3 import copies
 from pyetcd.ctl.v3.connection import ClusterClient
+from pyetcd.ctl.v3.merge import MARKS
 from tests.pyetcd.other_writes import NEW, OLD, SEQUENCES, write_all
 
 pytestmark = pytest.mark.slow
@@ -134,3 +135,37 @@ def test_edit_writes_only_if_the_key_is_still_the_one_that_was_shown(
             assert client.get_value("k") == b"mine", writes
         else:
             assert client.get("k") == after, writes
+
+
+@pytest.mark.parametrize("conflicts", [False, True])
+def test_two_writes_survive_at_any_points_of_an_edit(etcd, monkeypatch, tmp_path, conflicts):
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    client, call = etcd.client, ClusterClient.call
+
+    def check(chosen):
+        positions, added = count(), []
+
+        def after_a_write(action):
+            def step(*arguments, **options):
+                if (position := next(positions)) in chosen:
+                    added.append(f"theirs{position}")
+                    client.put("k", f"{client.get_value('k').decode()}{added[-1]}\n")
+                return action(*arguments, **options)
+
+            return step
+
+        def editor(filename):
+            lines = Path(filename).read_text().splitlines()
+            if "mine" not in lines:
+                lines.insert(len(lines) if conflicts else 0, "mine")
+            Path(filename).write_text("".join(f"{line}\n" for line in lines if line not in MARKS))
+
+        monkeypatch.setattr(ClusterClient, "call", after_a_write(call))
+        monkeypatch.setattr(click, "edit", after_a_write(editor))
+        monkeypatch.setattr(click, "confirm", after_a_write(lambda *_, **__: True))
+        client.put("k", "old\n")
+        assert run(["--endpoints", etcd.url, "edit", "k"]) == 0
+        assert sorted(client.get_value("k").decode().split()) == ["mine", "old", *added], chosen
+
+    for chosen in combinations(range(8), 2):
+        check(chosen)

@@ -58,6 +58,8 @@ class Lab:
         self.locks: dict[int, str] = {}
         # The arguments of the last restore
         self.restore_arguments: tuple[str, ...] = ()
+        # The directories that were last set aside
+        self.set_aside_directories: tuple[str, ...] = ()
         # Why members have not responded, with one item for each attempt
         self.failed_probes: list[str] = []
         self._idle: list[object] = []
@@ -357,6 +359,7 @@ class _Remote:
                 assert host.files.get(ETC + "member") in (None, upload["member/member"])
                 host.uninstall()
             case "set_aside":
+                self._lab.set_aside_directories = arguments
                 host.move_data_aside(arguments[0])
             case "send_backups":
                 assert arguments[0].startswith("/")

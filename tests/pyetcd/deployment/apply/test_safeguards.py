@@ -300,14 +300,20 @@ def test_a_newcomer_is_removed_by_deleting_it_from_the_member_list(lab: Lab) -> 
     recovers(lab)
 
 
-def test_a_removed_member_rejoins_without_its_old_data(lab: Lab) -> None:
-    lab.deploy()
-    old = lab.world.host(3).own_data
+@pytest.mark.parametrize(
+    ("wal_dir", "path"), [("", ""), ("/mnt/wal", "/mnt/wal"), ("wal", "/var/lib/pyetcd/wal")]
+)
+def test_a_removed_member_rejoins_without_its_old_data(lab: Lab, wal_dir: str, path: str) -> None:
+    lab.init(members(1, 2, 3))
+    lab.set(f"ETCD_WAL_DIR={wal_dir}")
+    lab.apply(source("1.5"))
+    ((data_dir, old),) = lab.world.host(3).data.items()
     lab.init("remove node3")
     recovers(lab)
     lab.init("add node3=10.0.0.3")
     assert "set_aside node3" in recovers(lab)
     assert lab.world.host(3).set_aside == [old]
+    assert lab.set_aside_directories == (data_dir, path)
 
 
 def test_a_machine_changes_its_member_only_after_the_old_one_is_removed(lab: Lab) -> None:
@@ -368,6 +374,25 @@ def test_the_members_of_a_cluster_without_a_quorum_start_together(lab: Lab) -> N
     lab.set(SETTING)
     lab.init("add node4=10.0.0.4")
     assert restarted(recovers(lab)) == ["node2", "node3", "node4", "node1", "node4"]
+
+
+@pytest.mark.parametrize("running", [1, 2, 3])
+@pytest.mark.parametrize("silent", [1, 2, 3])
+def test_a_joint_start_waits_for_every_changed_member_even_if_it_was_running(
+    lab: Lab, running: int, silent: int
+) -> None:
+    lab.deploy()
+    for number in {1, 2, 3} - {running}:
+        lab.world.host(number).stop()
+    lab.wait()
+    lab.init("renew")
+    host = lab.world.host(silent)
+    when(lab, "after prepare node1", lambda: setattr(host, "is_visible", False))
+    result = lab.fail("--timeout 20s")
+    assert f"activate none node{running}" in result.events
+    assert f"node{silent} has not come up" in result.output
+    confirmed = {event for event in result.events if event.startswith("confirm")}
+    assert confirmed == {f"confirm node{number}" for number in {1, 2, 3} - {silent}}
 
 
 def test_members_that_all_hang_are_restarted_together(lab: Lab) -> None:

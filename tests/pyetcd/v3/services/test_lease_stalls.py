@@ -1,5 +1,7 @@
 """A stall of the disks costs no lease, and no response promises time that a lease does not have."""
 
+from itertools import permutations
+
 import pytest
 
 from pyetcd.protocol.messages.lease import (
@@ -122,18 +124,25 @@ def test_early_response_holds_if_the_renewal_is_lost():
     assert lifetime(cluster) >= ttl - 3
 
 
-def test_stream_gets_one_response_per_renewal():
+@pytest.mark.parametrize("ttls", [*permutations((60, 5, 4, 0))], ids=str)
+def test_each_renewal_of_a_batch_gets_one_response_about_its_own_lease(ttls):
     cluster = start(1)
-    client = with_lease(cluster, cluster.leader)
+    client = Client(cluster, cluster.leader)
+    for ttl in filter(None, ttls):
+        client.ask("Lease.LeaseGrant", LeaseGrantRequest(ttl, LEASE + ttl))
+    # Only the longest lease will have enough time left for an early response.
+    cluster.run(3.1)
     call, requests = client.open("Lease.LeaseKeepAlive")
     stall(cluster)
-    for lease_id in (LEASE + 1, LEASE):
-        requests.on_message(LeaseKeepAliveRequest(lease_id))
+    for ttl in ttls:
+        requests.on_message(LeaseKeepAliveRequest(LEASE + ttl))
     requests.on_end()
     cluster.run(2)
+    assert [(response.ID, response.TTL) for response in call.take()] == [(LEASE + 60, 56)]
     stall(cluster, is_stalled=False)
     cluster.run(1)
-    assert [(response.ID, response.TTL) for response in call.take()] == [(LEASE, 9), (LEASE + 1, 0)]
+    expected = [(LEASE + ttl, ttl) for ttl in ttls if ttl != 60]
+    assert [(response.ID, response.TTL) for response in call.take()] == expected
     assert call.ended == "OK"
 
 

@@ -89,7 +89,9 @@ class Simulation:
         self._check_transfer()
         if self._recover():
             self._check_stable_leader()
-            self.application.verify(self._leader())
+            # The application may have just proposed something itself, such as an expiry.
+            if not self._unrest() or self._recover():
+                self.application.verify(self._leader())
 
     def _recover(self) -> bool:
         """Wait for all servers to converge and respond. Return False if quorum is lost."""

@@ -34,8 +34,8 @@ MUTANTS: Final = (
     | find_mutants(transport)
     | find_mutants(ttls)
 )
-# The CPU time for each bug.
-SECONDS: Final = 120
+# The CPU time for each bug: about twice what the rarest needs
+SECONDS: Final = 300
 # Errors of the mutant itself, if it no longer fits the product.
 MISFITS: Final = ("AttributeError", "NameError", "TypeError")
 

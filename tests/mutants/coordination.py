@@ -160,10 +160,10 @@ async def never_watch_the_own_key(*_: object) -> None:
 
 
 @replaces(LOCKS, Admission, "blockers")
-def admit_one_holder_too_many(blockers: Original, admission: Admission, result: Any) -> Any:
+def admit_one_holder_too_many(blockers: Original, admission: Admission, listings: Any) -> Any:
     """A semaphore has at most `limit` holders."""
-    is_reachable = sum(len(listing.kvs) for listing in result.listings) == admission.limit > 1
-    return [] if is_reachable else blockers(admission, result)
+    is_reachable = sum(len(listing.kvs) for listing in listings) == admission.limit > 1
+    return [] if is_reachable else blockers(admission, listings)
 
 
 @replaces(LOCKS, Admission, "reads")

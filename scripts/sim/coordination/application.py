@@ -4,6 +4,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
+from raft.consensus.state import accept_proposal
 from raft.sim import MILLISECOND, Outcome, Process, Say, SimulatedCluster, World, simulate
 from scripts.sim.application import Etcd
 from scripts.sim.coordination.admin import Admin
@@ -41,6 +42,8 @@ class Coordination(Etcd):
     def make_machine(self, process: Process) -> SimulatedMember:
         member = super().make_machine(process)
         self._checks.record.follow(member)
+        # The record needs every command's author, which a new cluster's leader would reject.
+        process.check_proposal = accept_proposal
         return member
 
     def start(self, cluster: SimulatedCluster) -> None:

@@ -49,6 +49,9 @@ class LockUser:
                     checks.exclusion.add(Hold(value, mode, key, lock.token, lambda: lock.is_held))
                     with checks.leases.kept(machine, lock.lease, lock):
                         await self._work(lock)
+            # Holders rarely lose their keys, so some also write after their release.
+            if lock.token % 8 == 0:
+                await self._write_fenced(lock)
         except (TimeoutError, Unavailable, LeaseLost) as error:
             machine.world.count(f"locks failed with {type(error).__name__}")
 

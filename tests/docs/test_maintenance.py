@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.harness.releases import RELEASES, extract
+from scripts.harness.releases import PREVIOUS, RELEASES, extract
 from tests.docs.administrator import HEALTHY, Administrator, release
 from tests.docs.machines import Machines
 from tests.docs.manual import check_samples, commands, sections
@@ -77,7 +77,8 @@ def test_settings_and_releases_change_without_downtime(deployed: Administrator) 
     upgrade = UPGRADES["Upgrade"].replace("git -C ~/pyetcd pull\n", "")
     upgrade = upgrade.replace("\npyetcdctl health\n", f"\n{HEALTHY}\n")
     upgrade = upgrade.replace("~/pyetcd", "../../second.tar").replace(ARCHIVE, "second.tar")
-    assert follow(admin, upgrade.replace("1.5.0 (compiled)", "first")).count("compiling") == 3
+    upgrade = upgrade.replace(f"{PREVIOUS} (compiled)", "first")
+    assert follow(admin, upgrade).count("compiling") == 3
     assert everywhere(admin, VERSION) == ["pyetcd Version: second"] * 3
     status, _, roll_back = commands(UPGRADES["Roll back or downgrade"]).splitlines()
     check_samples(UPGRADES["Roll back or downgrade"], admin.run(status))

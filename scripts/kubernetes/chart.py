@@ -134,7 +134,8 @@ def refuse_to_scale(release: Release) -> None:
 def lose_volume(release: Release) -> None:
     """Replacing a lost volume"""
     release.run("kubectl delete pvc data-etcd-0 --wait=false; kubectl delete pod etcd-0")
-    release.run("kubectl wait --for=create --for=condition=Ready pod/etcd-0 --timeout=4m")
+    for event in ("create", "condition=Ready"):
+        release.run(f"kubectl wait --for={event} pod/etcd-0 --timeout=4m")
     release.verify(3)
 
 

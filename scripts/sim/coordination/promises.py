@@ -12,6 +12,7 @@ from pyetcd.protocol.messages import Message
 from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest
 from pyetcd.protocol.v3_errors import V3Error
+from pyetcd.v3.store.leases import NANOSECONDS
 from raft.sim import Unsafe
 from scripts.sim.coordination.calls import GrpcCall
 from scripts.sim.coordination.machine import ClientMachine
@@ -20,6 +21,8 @@ from scripts.sim.network.wire import Answer, Call
 
 # A TTL is a lower bound to within a second. The rest allows for the response's way to the client.
 _TOLERANCE_SECONDS: Final = 1.02
+# A lease outlives its expiration until the leader has committed its removal.
+_EXPIRY_SECONDS: Final = 0.5
 _TIMEOUT_SECONDS: Final = 10
 _CHECK_SECONDS: Final = 0.05
 
@@ -63,7 +66,18 @@ class TtlCaller:
             return 0
         lease_id: int = response.ID
         self._note(f"{method} of {lease_id:x}", response.TTL, partial(_has_lease, lease_id))
+        self._check_committed(lease_id, response.TTL)
         return lease_id
+
+    def _check_committed(self, lease_id: int, ttl: int) -> None:
+        """Check that a TTL would hold even if a crash lost all uncommitted renewals now."""
+        machine = self._machine
+        for member in machine.members.values():
+            lease = member.v3_state.store.leases.get(lease_id)
+            if lease and member.applier.raft_index >= machine.world.facts.last_committed:
+                seconds = (lease.expiration - member.applier.time) / NANOSECONDS
+                if max(seconds, 0) + _EXPIRY_SECONDS < ttl - _TOLERANCE_SECONDS:
+                    raise Unsafe(f"{lease_id:x} was promised {ttl} s, but has {seconds:.3f} s")
 
     async def _use_keys(self) -> None:
         for number in count():

@@ -33,7 +33,6 @@ DRIVER_SOURCES := scripts/bench/client_faults/drivers
 # PYTHONSAFEPATH, because otherwise the packages in the current directory hide the installed ones.
 INSTALLED := PYTHONSAFEPATH=1 build/wheel/bin/python
 CRASHES := tests/cluster/test_crash.py
-COMMIT := $(shell git rev-parse HEAD 2>/dev/null || echo 1)
 SOURCES := raft pyetcd scripts examples tests deploy/etcd3/etcd3 setup.py
 
 # Members start faster with bytecode.
@@ -275,10 +274,10 @@ sim-coordination: $(RUNTIME)
 sim-links: $(RUNTIME)
 	$(BIN)/python -m scripts.sim.links $(if $(SEED),--seed $(SEED))
 
-# Under two minutes. The seeds start at the commit's hash, so each commit tries new ones.
+# Always the same seeds, so that CI's result depends only on the code. `make sim` tries new ones.
 # CI gives them a low priority, hence the long timeout.
 sim-ci: $(RUNTIME)
-	$(SIMULATE) --first $(COMMIT) --seconds 10 --timeout 1400
+	$(SIMULATE) --first 1001 --seeds 4 --timeout 1400
 
 # Runs until you press Ctrl-C, after which `tee` must still record the summary.
 soak: $(RUNTIME)

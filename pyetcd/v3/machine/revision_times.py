@@ -44,7 +44,8 @@ class RevisionTimes:
     """
 
     def __init__(self) -> None:
-        # Each revision's cluster time in seconds, shifted to align with the wall clock's seconds
+        # Each revision's cluster time in seconds, shifted to align with the wall clock's seconds.
+        # Each clock has its own alignment, so the number can drop by one when the clock changes.
         self._seconds = Runs()
         # Each revision's author, as an index into `_users`
         self._writers = Runs()
@@ -67,7 +68,7 @@ class RevisionTimes:
     def note_change(self, now: int, before: int, user: str | None = "") -> None:
         """Record the time and author of the revisions that an entry added after `before`."""
         second = self._second_of(now)
-        if second > self._seconds.last:
+        if second != self._seconds.last:
             # Start the first run at revision `before`, which was written no later than `now`.
             self._seconds.add(before + 1 if len(self._seconds) else before, second)
         place = self._places.get(user)
@@ -81,7 +82,7 @@ class RevisionTimes:
         """Jump to `revision`, keeping the most recent timestamps and authors."""
         if self._clocks:
             # Cluster time stood still, and an older leader may not send `SetClock` yet.
-            self.set_clock(now, clock, revision - 1, revision)
+            self.set_clock(now, clock, revision - 1, revision - 1)
         self._seconds = self._seconds.jump_to(revision, keep=MAX_OLD_TIMES)
         self._writers = self._writers.jump_to(revision, keep=MAX_OLD_TIMES)
         self._seconds.add(revision, self._second_of(now))
@@ -112,7 +113,11 @@ class RevisionTimes:
             second = self._seconds.at(since) or 0
             earliest = min(first.earliest, second + offset // SECOND)
         kept = [earlier for earlier in clocks[1 - _MAX_CLOCKS :] if earlier.revision < since]
+        old_second = self._second_of(now)
         self._set_clocks([*kept, Clock(since, offset, earliest)])
+        if since < newest:
+            # These changes were made just before `now`, and are still aligned with the old clock.
+            self._seconds.shift_from(since + 1, self._second_of(now) - old_second)
 
     def compact(self, revision: int) -> None:
         """Drop the authors and most of the timestamps of the revisions before `revision`."""

@@ -1,7 +1,7 @@
 """Run-length encoding for per-revision numbers, which rarely change between revisions."""
 
 from array import array
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, pairwise
 from operator import itemgetter
@@ -63,6 +63,17 @@ class Runs:
         self._numbers.append(number)
         self.last = number
 
+    def shift_from(self, revision: int, amount: int) -> None:
+        """Add `amount` to the numbers of `revision` and all later revisions, stopping at zero."""
+        distance, start = revision - self._first, self.count_before(revision)
+        moved = zip(self._revisions[start:], self._numbers[start:], strict=True)
+        runs = [(max(self._first + offset, revision), number) for offset, number in moved]
+        kept = bisect_left(self._revisions, distance)
+        self._revisions, self._numbers = self._revisions[:kept], self._numbers[:kept]
+        self.last = self._numbers[-1] if kept else -1
+        for first, number in runs:
+            self.add(first, max(number + amount, 0))
+
     def _forget_half(self) -> None:
         start = (len(self._revisions) + 1) // 2
         kept = [self._first + distance for distance in self._revisions[start:]]
@@ -82,7 +93,7 @@ class Runs:
     def newest_with(self, number: int) -> int:
         """Return the first revision of the last run whose number is at most `number`, or 0.
 
-        Only valid if the numbers never decrease.
+        Where the numbers decrease, it may find an earlier such run instead.
         """
         position = bisect_right(self._numbers, number) - 1
         return 0 if position < 0 else self._first + self._revisions[position]

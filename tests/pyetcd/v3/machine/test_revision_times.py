@@ -1,5 +1,7 @@
 """The times and users of revisions, and the clock of the leader that dates them."""
 
+from itertools import product
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -99,6 +101,31 @@ def test_next_leader_timestamps_the_changes_since_its_election():
     state.execute(SetClock(NOON + 3603 * SECOND, last), 3 * SECOND)
     write(state, 4 * SECOND)
     assert times(state) == [1, 3602, 3604]
+
+
+@pytest.mark.parametrize("early_writes", range(3))
+def test_times_are_exact_after_an_election_that_takes_a_fraction_of_a_second(early_writes):
+    """Cluster time stands still for the election. Early writes precede the new leader's clock."""
+    quarters = range(0, SECOND, SECOND // 4)
+    for start, idle, election, later in product(quarters, repeat=4):
+        state = dated()
+        last = write(state, start)
+        early = [start + idle + number * SECOND for number in range(early_writes)]
+        for moment in early:
+            write(state, moment)
+        expected, capture = [*state.revision_times.capture()], state.revision_times.capture()
+        now = max(early, default=start + idle)
+        state.execute(SetClock(NOON + now + election, last), now)
+        write(state, now + later)
+        assert [*capture] == expected
+
+        moments = [start, *(moment + election for moment in (*early, now + later))]
+        seconds = [(NOON % SECOND + moment) // SECOND for moment in moments]
+        restored = V3State()
+        finish(restored.restore_in_steps(state.capture()))()
+        assert times(state) == times(restored) == seconds
+        for limit in range(5):
+            assert revision_at(state, limit) == 1 + sum(second <= limit for second in seconds)
 
 
 def test_times_do_not_decrease_after_a_clock_that_is_slightly_behind():
@@ -420,10 +447,11 @@ def test_clock_that_jumps_as_soon_as_a_write_is_acknowledged_does_not_redate_it(
     assert member.v3_state.revision_times.time_of(2) == pytest.approx(now, abs=1)
 
 
-def test_times_and_authors_survive_a_jump_and_a_snapshot() -> None:
+@pytest.mark.parametrize("fraction", [0, -SECOND // 2])
+def test_times_and_authors_survive_a_jump_and_a_snapshot(fraction: int) -> None:
     state, jump = dated(), 10**13
     old = write(state, 5 * SECOND, "ann")
-    state.start_branch(jump, 6 * SECOND, NOON + 100 * SECOND)
+    state.start_branch(jump, 6 * SECOND + fraction, NOON + 100 * SECOND)
     new = write(state, 7 * SECOND, "bob")
     restored = V3State()
     finish(restored.restore_in_steps(state.capture()))()

@@ -515,7 +515,7 @@ class MemberServer:
         self.pending.on_term_began(term)
         # Check the cluster version only now that all entries from earlier terms have been applied,
         # because one of them may have set it.
-        if self.is_leader:
+        if self.is_leader and term == self.term:
             if self.cluster.version is None:
                 self.propose(SetVersion(STORAGE_VERSION), lambda _: None)
             self.hooks.on_leading()

@@ -337,6 +337,21 @@ def test_all_members_agree_on_the_times_after_leader_changes():
     assert known.time_of(3) - known.time_of(2) == pytest.approx(30, abs=2)
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_leader_that_applies_earlier_terms_after_its_election_keeps_their_timestamps(seed):
+    """Some of these crashes lose the commit index, so that the election precedes the replay."""
+    cluster = SimulatedCluster(1, seed=seed)
+    for _ in range(8):
+        Client(cluster, cluster.leader).ask("KV.Put", PutRequest(b"a"))
+        before = times(cluster.leader.v3_state)
+        cluster.kill(cluster.leader)
+        cluster.run(60)
+        cluster.restart()
+        cluster.run(1)
+        assert times(cluster.leader.v3_state) == before
+    assert None not in before
+
+
 def test_leader_with_a_slow_disk_sets_its_clock_once():
     cluster = SimulatedCluster(1, write_us=3_000_000, election_ticks=100, start_seconds=60)
     before = cluster.leader.server.raft_index

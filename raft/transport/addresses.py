@@ -8,6 +8,7 @@ import asyncio
 import errno
 import os
 import socket
+import stat
 import sys
 from ssl import SSLError
 from typing import Final
@@ -106,7 +107,7 @@ def bind_unix(path: str) -> socket.socket:
         raise OSError(f"{what}: Python has no unix sockets on Windows")
     bound = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        if os.path.exists(path) and not _is_served(path):
+        if os.path.exists(path) and _is_replaceable(path):
             os.unlink(path)
         bound.bind(path)
     except OSError as error:
@@ -129,6 +130,14 @@ def describe(error: OSError | ValueError, what: str) -> OSError:
     described = OSError(f"{what}: {text}")
     described.errno = error.errno
     return described
+
+
+def _is_replaceable(path: str) -> bool:
+    found = os.stat(path)
+    if stat.S_ISSOCK(found.st_mode):
+        return not _is_served(path)
+    # Programs reserve a name with an empty temporary file.
+    return stat.S_ISREG(found.st_mode) and found.st_size == 0
 
 
 def _is_served(path: str) -> bool:

@@ -1,6 +1,7 @@
 """The listener on real sockets."""
 
 import asyncio
+import os
 import resource
 import select
 import socket
@@ -390,6 +391,17 @@ def test_bind_unix_replaces_abandoned_socket_only(tmp_path: Path) -> None:
         with pytest.raises(ListenError) as raised:
             bind(path)
     assert str(raised.value) == f"listen unix {path}: bind: address already in use"
+
+
+def test_bind_unix_replaces_an_empty_file_but_no_other(tmp_path: Path) -> None:
+    (tmp_path / "empty").touch()
+    bind(str(tmp_path / "empty")).close()
+    (tmp_path / "data").write_text("kept")
+    os.mkfifo(tmp_path / "pipe")
+    for name in ("data", "pipe"):
+        with pytest.raises(ListenError, match="address already in use"):
+            bind(str(tmp_path / name)).close()
+    assert (tmp_path / "data").read_text() == "kept"
 
 
 def test_bind_unix_in_missing_directory_names_reason(tmp_path: Path) -> None:

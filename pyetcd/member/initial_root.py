@@ -33,8 +33,9 @@ from pyetcd.v3.machine.users import V3Auth
 
 log = logging.getLogger(logger_name(__name__))
 
-# The v3 auth revision after `locking_commands` and the first password
-_INITIAL_REVISION: Final = 5
+# The auth revisions after `locking_commands` and the first password
+_INITIAL_V2_REVISION: Final = 8
+_INITIAL_V3_REVISION: Final = 5
 _SETTING_PASSWORD: Final = "it is setting the new cluster's root password"
 _POLL_SECONDS: Final = 0.05
 _RETRY_SECONDS: Final = 0.5
@@ -57,7 +58,7 @@ def locking_commands() -> tuple[Command, ...]:
 def has_only_initial_root(v2: V2Auth, v3: V3Auth) -> bool:
     """Return whether all users and roles are the ones that the cluster was created with."""
     names = [*v3.users, *v3.roles, *v2.users, *v2.roles]
-    is_unchanged = v3.revision <= _INITIAL_REVISION
+    is_unchanged = v2.revision <= _INITIAL_V2_REVISION and v3.revision <= _INITIAL_V3_REVISION
     is_shared = v2.password_hash(ROOT) == v3.password_hash(ROOT)
     return names == [ROOT, ROOT, ROOT, GUEST] and is_unchanged and is_shared
 

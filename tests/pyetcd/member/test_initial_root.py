@@ -2,12 +2,16 @@
 
 import asyncio
 from collections.abc import Iterable
+from itertools import product
 from pathlib import Path
+from unittest.mock import Mock
 
 import bcrypt
 import pytest
 
+from pyetcd.config import parse
 from pyetcd.member.initial_root import InitialRoot, has_only_initial_root, locking_commands
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.commands import Command, version_of
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.shared_root import LOCKED
@@ -15,6 +19,7 @@ from pyetcd.v2.state import V2State
 from pyetcd.v2.users import V2Auth
 from pyetcd.v3.machine import commands as v3_commands
 from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.machine.users import V3Auth
 from scripts.sim.bootstrap.site import Site
 from scripts.sim.machine import Machine
 from tests.support.virtual_time import virtual
@@ -264,13 +269,59 @@ async def test_initial_root_alone_does_not_count_as_client_data(tmp_path: Path) 
         configure(site, "a", NEW)
         await serve(site)
         assert has_only_initial_root(v2_auth(machine), machine.state.auth)
-        for command in (
-            v2_commands.UpdateUser("root", "other", (), ()),
-            v3_commands.ChangePassword("root", "other"),
-        ):
-            await apply(machine, command)
-            assert not has_only_initial_root(v2_auth(machine), machine.state.auth)
-        assert not has_only_initial_root(V2Auth(), V3State().auth)
+
+
+def auth_after(*commands: Command) -> tuple[V2Auth, V3Auth]:
+    v2, v3 = V2State(), V3State()
+    for command in commands:
+        (v2 if type(command).__module__ == v2_commands.__name__ else v3).execute(command, 0, "root")
+    return v2.auth, v3.auth
+
+
+def with_passwords(v2_hash: str, v3_hash: str) -> tuple[Command, ...]:
+    v2 = [v2_commands.UpdateUser("root", v2_hash, (), ())] * (v2_hash != LOCKED)
+    return *locking_commands(), v3_commands.ChangePassword("root", v3_hash), *v2
+
+
+def test_any_change_to_the_initial_users_and_roles_counts_as_client_data() -> None:
+    assert has_only_initial_root(*auth_after(*with_passwords("a", "a")))
+    assert not has_only_initial_root(*auth_after(*with_passwords("a", "b")))
+    assert not has_only_initial_root(*auth_after())
+    for command in (
+        v2_commands.UpdateUser("root", "b", (), ()),
+        v2_commands.UpdateUser("root", "", ("guest",), ()),
+        v2_commands.UpdateRole("guest", ("/public/*",), (), (), ()),
+        v2_commands.DisableAuth(),
+        v3_commands.ChangePassword("root", "a"),
+        v3_commands.DisableAuth(),
+    ):
+        assert not has_only_initial_root(*auth_after(*with_passwords("a", "a"), command)), command
+
+
+@virtual
+async def test_member_sets_only_a_locked_password_and_checks_again_before_each_attempt() -> None:
+    hashes, states = [LOCKED, "theirs"], [False, True]
+    for v2_hash, v3_hash, v2_enabled, v3_enabled in product(hashes, [*hashes, ""], states, states):
+        v2, v3 = auth_after(*with_passwords(v2_hash, v3_hash))
+        v2.enabled, v3.enabled = v2_enabled, v3_enabled
+        server, done = Mock(call_later=asyncio.get_running_loop().call_later), Mock()
+        server.config = parse([], {"ETCD_ROOT_PASSWORD": "own"})
+        passwords = Mock(hash=lambda password, on_hashed: on_hashed(password.decode()))
+        InitialRoot(server, v2, v3, passwords, is_new=True).unlock(done)
+        await asyncio.sleep(1)
+        expected: list[Command] = []
+        if v3_enabled and v3_hash == LOCKED:
+            expected = [v3_commands.ChangePassword("root", "own")]
+        elif v2_enabled and v2_hash == LOCKED and v3_hash:
+            expected = [v2_commands.UpdateUser("root", v3_hash, (), ())]
+        assert done.called != bool(expected) == bool(server.readiness.obstacle)
+        if expected:
+            v2.update_user("root", "winner", (), ())
+            v3.set_password("root", "winner")
+            server.propose.call_args.args[1](RaftInternal("timed out"))
+            await asyncio.sleep(1)
+        assert [call.args[0] for call in server.propose.call_args_list] == expected
+        assert done.call_count == 1
 
 
 def test_locking_commands_are_stable_and_allow_a_rollback() -> None:

@@ -77,3 +77,17 @@ def test_cross_origin_page_cannot_write_or_read_secrets(server, path: str):
         # After DNS rebinding, the page and the member seem to have the same origin.
         assert send(server.port, verb, path, {}, Origin=f"http://{foreign}", Host=foreign)[0] == 403
     assert not has_secrets(send(server.port, "GET", path, Host=foreign)[1])
+
+
+def test_metrics_and_peer_ports_serve_no_api_and_only_the_expected_pages(server, ports):
+    """The metrics port often has no TLS, and the peer port has another CA."""
+    v2 = "/v2/keys", "/v2/members", "/v2/auth/enable", "/v2/admin/snapshot", "/config/local/log"
+    paths = *v2, *METHOD_PATHS, *(page.path for page in PAGES)
+    served = {
+        kind: {path.split("/")[1] for path in paths if send(port, "GET", path)[0] != 404}
+        for kind, port in ports.items()
+    }
+    assert served == {
+        Ports.METRICS: {"metrics", "health", "livez", "readyz"},
+        Ports.PEER: {"report", "ancestry", "evidence", "version", "members", "raft"},
+    }

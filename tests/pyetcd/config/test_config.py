@@ -670,30 +670,6 @@ def test_ca_file_that_now_requires_client_certificates_is_logged(flags: str, lin
     assert all("remove the flag" in note for note in notes)
 
 
-def test_certificate_constraints_set_their_fields() -> None:
-    line = (
-        "-listen-client-urls https://a:1 -advertise-client-urls https://a:1"
-        " -cert-file c -key-file k -trusted-ca-file t -client-crl-file r"
-        " -client-cert-allowed-cn a,b"
-        " -peer-cert-file c -peer-key-file k -peer-trusted-ca-file t -peer-crl-file s"
-        " -peer-cert-allowed-hostname d -peer-client-cert-file e -peer-client-key-file f"
-    )
-    config = parse(line.split(), {})
-    assert config.client_tls == TlsFiles(
-        "c", "k", trusted_ca_file="t", crl_file="r", allowed_names=frozenset(("a", "b"))
-    )
-    assert config.peer_tls == TlsFiles(
-        "c",
-        "k",
-        trusted_ca_file="t",
-        prefix="peer-",
-        client_cert_file="e",
-        client_key_file="f",
-        crl_file="s",
-        allowed_hosts=frozenset("d"),
-    )
-
-
 def test_auto_tls_creates_certificates_for_https_urls() -> None:
     line = "-auto-tls -peer-auto-tls -listen-client-urls https://10.0.0.1:1,https://a:1,http://b:1"
     config = parse([*line.split(), "-advertise-client-urls", "https://a:1", "-data-dir=/d"], {})
@@ -742,13 +718,6 @@ def test_client_cert_auth_without_a_ca_causes_a_warning() -> None:
         "--client-cert-auth without --trusted-ca-file accepts any certificate from a public CA;"
         " set --trusted-ca-file"
     ]
-
-
-def test_ca_without_certificate_is_accepted() -> None:
-    """A proxy needs no certificate for https connections to members."""
-    files = parse(["-peer-ca-file", "a", "-initial-cluster", "default=https://a:1"], {}).peer_tls
-    assert files.is_empty
-    assert files.ca_file == "a"
 
 
 @pytest.mark.parametrize(

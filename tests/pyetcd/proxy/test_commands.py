@@ -2,8 +2,10 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
+from itertools import product
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import aiohttp
 import grpc.aio
@@ -15,7 +17,8 @@ from pyetcd.base.certificates.self_signed import create_if_needed
 from pyetcd.config import parse
 from pyetcd.config.proxies import parse_gateway, parse_grpc_proxy
 from pyetcd.embed import Server
-from pyetcd.proxy import Proxy
+from pyetcd.http import ListenError
+from pyetcd.proxy import Proxy, commands
 from pyetcd.proxy.commands import TcpGateway, start_grpc_proxy
 from pyetcd.testing.certificates import Authority
 from scripts.harness.processes import free_port
@@ -152,3 +155,24 @@ async def test_gateway_connects_to_the_next_member_if_one_is_down() -> None:
                 await check(grpc.aio.insecure_channel(f"127.0.0.1:{port}"))
         finally:
             await gateway.stop()
+
+
+@pytest.mark.parametrize(
+    ("parse_words", "start"),
+    [(parse_gateway, TcpGateway.start), (parse_grpc_proxy, start_grpc_proxy)],
+)
+async def test_discovered_members_without_tls_are_used_only_on_request(
+    monkeypatch, parse_words, start
+):
+    urls = [f"{scheme}://127.0.0.1:{free_port()}" for scheme in ("http", "https", "https")]
+    monkeypatch.setattr(commands, "ListedEndpoints", listed := Mock(wraps=commands.ListedEndpoints))
+    words = ["start", f"--listen-addr=127.0.0.1:{free_port()}", "--discovery-srv=a.invalid"]
+    for found, flags in product([urls, urls[:1]], [[], ["--insecure-discovery"]]):
+        monkeypatch.setattr(commands, "discover", discover := AsyncMock(return_value=found))
+        expected = found if flags else found[1:]
+        with (
+            nullcontext() if expected else pytest.raises(ListenError, match="all members use http")
+        ):
+            await (await start(parse_words([*words, "--discovery-srv-name=x", *flags]))).stop()
+            assert listed.call_args.args[0] == expected
+        discover.assert_called_once_with("a.invalid", suffix="x")

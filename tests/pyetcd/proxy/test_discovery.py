@@ -5,6 +5,7 @@ import json
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from itertools import product
 from pathlib import Path
 from urllib.parse import parse_qs, urlencode, urlsplit
 
@@ -214,6 +215,26 @@ async def test_requests_other_than_registrations_are_rejected(
     assert got == status
     assert json.loads(body)["message"].startswith("discovery: ")
     assert store.keys == {}
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio
+async def test_store_receives_only_reads_of_a_token_and_plain_changes_of_a_registration() -> None:
+    """The service's user can do more, such as list all tokens or change a cluster's size."""
+    size, member, query = f"{TOKEN}/_config/size", f"{TOKEN}/ab", "?recursive=true&dir=true"
+    paths = ["", TOKEN[1:], TOKEN, f"{TOKEN}/_config", size, member, f"{member}/ab", f"../{TOKEN}"]
+    methods = {"GET": "GET", "PUT": "PUT", "POST": "PUT", "DELETE": "DELETE"}
+    store = FakeStore()
+    async with Upstream(store.act) as upstream, service_on(f"{upstream.url}/base") as port:
+        for (method, passed), path in product(methods.items(), paths):
+            store.keys, upstream.requests = {TOKEN: "", size: "3"}, []
+            await ask(port, method, f"/{path}{query}", {"value": VALUE})
+            is_allowed = path == member or (method == "GET" and path in (TOKEN, size))
+            expected = [passed, f"/base{REGISTRY}/{path}{query * (method == 'GET')}"]
+            last = [seen.decode().split()[:2] for seen in upstream.requests[-1:]]
+            assert last == [expected] * is_allowed
+        for store.keys in ({TOKEN: ""}, {size: "3"}):  # A write would revive an expired token.
+            assert (await ask(port, "PUT", f"/{member}", {"value": VALUE}))[0] == 404
 
 
 @pytest.mark.asyncio

@@ -1,9 +1,9 @@
 """The ids of members, and the rules for changing them, equal those of etcd."""
 
+from itertools import product
+
 import msgpack
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from pyetcd.base.parsers.urls import parse_urls_map
 from pyetcd.server.cluster.membership import (
@@ -13,8 +13,9 @@ from pyetcd.server.cluster.membership import (
     IdRemoved,
     Member,
     Membership,
-    MembershipError,
+    NotLearner,
     PeerUrlExists,
+    TooManyLearners,
     cluster_id,
     member_id,
     members_from_peer_json,
@@ -144,14 +145,6 @@ def test_removed_id_is_never_used_again() -> None:
             change()
 
 
-def test_update_changes_peer_urls_only() -> None:
-    one = cluster(member(1, "a", "http://c:1"))
-    one.update(1, ("http://new:1", "http://peer1:1"))
-    assert one.in_order() == [
-        Member(1, "a", ("http://new:1", "http://peer1:1"), ("http://c:1",)),
-    ]
-
-
 def test_refused_change_has_no_effect() -> None:
     one = cluster(member(1), member(2))
     before = one.encode()
@@ -165,17 +158,6 @@ def test_refused_change_has_no_effect() -> None:
         one.update(3, ("http://new:1",))
     with pytest.raises(PeerUrlExists):
         one.update(1, ("http://peer2:1",))
-    assert one.encode() == before
-
-
-def test_member_without_data_is_replaced_by_learner_with_its_name_and_urls() -> None:
-    one = cluster(member(1), member(2, "b", "http://b:2"))
-    assert one.replace(2, 9, 3) == Member(9, "b", ("http://peer2:1",), (), 3, True)
-    assert one.removed == {2}
-    before = one.encode()
-    for replaced, new_id, refusal in (2, 8, IdRemoved), (1, 2, IdRemoved), (1, 9, IdExists):
-        with pytest.raises(refusal):
-            one.replace(replaced, new_id, 3)
     assert one.encode() == before
 
 
@@ -301,42 +283,75 @@ def test_invalid_cluster_is_refused(value: object, problem: str) -> None:
         Membership.decode(value)
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
-@settings(max_examples=100, deadline=None)
-@given(st.lists(st.tuples(st.sampled_from("alpru"), st.integers(1, 4), st.integers(1, 4))))
-def test_changes_keep_the_invariants(changes: list[tuple[str, int, int]]) -> None:
-    one = cluster(member(1))
-    for kind, number, url in changes:
-        urls = (f"http://peer:{url}",)
-        before = one.encode()
-        try:
-            match kind:
-                case "a":
-                    one.add(Member(number, "", urls))
-                case "l":
-                    one.add_learner(number, urls, max_learners=1)
-                case "p":
-                    one.promote(number)
-                case "r":
-                    one.remove(number)
-                case _:
-                    one.update(number, urls)
-        except MembershipError:
-            assert one.encode() == before
-        one.check()
-        assert sum(each.is_learner for each in one.in_order()) <= 1
-
-
-def test_duplicate_learner_is_reported_as_a_conflict_rather_than_as_one_too_many() -> None:
-    members = cluster(member(1))
-    members.add_learner(2, member(2).peer_urls, 1)
-    with pytest.raises(PeerUrlExists):
-        members.add_learner(3, member(2).peer_urls, 1)
-
-
 def test_used_feature_raises_the_command_version_of_the_cluster() -> None:
     members = cluster(member(1))
     version = members.command_version + 1
     members.record_use(UsedFeature(version, "Set", 5))
     assert members.command_version == version
+
+
+def predict(before: Membership, method: str, number: int, *rest) -> dict[int, Member] | type:
+    """Return the members after a change, or the type of its error."""
+    members = dict(before.members)
+    old, is_new = members.pop(number, None), method.startswith("add")
+    taken = {url for other in members.values() for url in other.peer_urls}
+    learners = sum(other.is_learner for other in members.values())
+    for error, applies in [
+        (IdRemoved, number in before.removed),
+        (IdExists, is_new and old),
+        (IdNotFound, not is_new and not old),
+        (IdRemoved, method == "replace" and rest[0] in before.removed),
+        (IdExists, method == "replace" and rest[0] in before.members),
+        (PeerUrlExists, (is_new or method == "update") and taken & {*rest[0]}),
+        (TooManyLearners, method == "add_learner" and learners >= rest[1]),
+        (NotLearner, method == "promote" and old and not old.is_learner),
+    ]:
+        if applies:
+            return error
+    if is_new:
+        members[number] = Member(number, "", rest[0], is_learner=method == "add_learner")
+    elif method == "replace":
+        members[rest[0]] = Member(rest[0], old.name, old.peer_urls, (), rest[1], True)
+    elif method == "update":
+        members[number] = old._replace(peer_urls=rest[0])
+    elif method == "promote":
+        members[number] = old._replace(is_learner=False)
+    return members
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+def test_each_change_of_each_small_cluster_matches_a_model_and_survives_encoding() -> None:
+    kinds = ["absent", "removed", "voter", "learner", "unstarted voter", "unstarted learner"]
+    urls = [("new",), ("a1", "b1"), ("a2",), ("a", "b2")]
+    changes = [
+        *product(["promote", "remove"], (1, 2)),
+        *product(["add", "update"], (1, 2, 3), urls),
+        *product(["add_learner"], (1, 3), urls, (0, 1, 2)),
+        *product(["replace"], (1, 2), (1, 2, 3), [1]),
+    ]
+    for *states, (method, number, *rest) in product(kinds, kinds, changes):
+        before = Membership(7, removed={id for id in (1, 2) if states[id - 1] == "removed"})
+        for id, state in enumerate(states, 1):
+            if state in kinds[2:]:
+                name, is_learner = "m" * ("unstarted" not in state), "learner" in state
+                before.members[id] = Member(id, name, (f"a{id}", f"b{id}"), (*name,), 0, is_learner)
+        assert members_from_peer_json(before.peer_members_json()) == before.in_order()
+        after, expected = Membership.decode(before.encode()), predict(before, method, number, *rest)
+        arguments = [Member(number, "", *rest)] if method == "add" else [number, *rest]
+        if isinstance(expected, type):
+            with pytest.raises(expected):
+                getattr(after, method)(*arguments)
+            assert after == before
+        else:
+            assert getattr(after, method)(*arguments) in (None, *expected.values())
+            assert after.members == expected
+            assert after.removed == before.removed | (before.members.keys() - expected.keys())
+        after.check()
+
+
+@pytest.mark.parametrize("is_learner", [False, True])
+def test_publishing_changes_neither_the_vote_nor_the_peer_urls(is_learner: bool) -> None:
+    members = cluster(Member(1, "", ("peer",), is_learner=is_learner))
+    members.publish(1, "a", ("client",), 2)
+    assert members.in_order() == [Member(1, "a", ("peer",), ("client",), 2, is_learner)]

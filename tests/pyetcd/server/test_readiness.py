@@ -1,5 +1,10 @@
 """A member serves clients only when it has what was committed when it started."""
 
+import asyncio
+from itertools import permutations
+from types import SimpleNamespace
+from unittest.mock import Mock
+
 import pytest
 
 from pyetcd.protocol.messages.auth_service import (
@@ -15,14 +20,16 @@ from pyetcd.protocol.messages.rpc import (
     WatchCreateRequest,
     WatchRequest,
 )
+from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.protocol.v3_errors import UNAVAILABLE, UNKNOWN_SERVICE, USER_NAME_EMPTY
-from pyetcd.server.startup.readiness import COMPLAINT_SECONDS, PATIENCE_SECONDS
+from pyetcd.server.startup.readiness import COMPLAINT_SECONDS, PATIENCE_SECONDS, Readiness
 from raft import PeerRejected
 from scripts.sim import Load
 from scripts.sim.member import SimulatedMember
 from scripts.sim.network.wire import Answer, Call, json_request
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
+from tests.support.virtual_time import virtual
 
 
 def write(cluster: SimulatedCluster, count: int) -> None:
@@ -261,3 +268,32 @@ def test_health_service_tells_whether_a_member_has_caught_up():
     assert client.member.server.leader == 0
     statuses = [message.status for message in call.take()]
     assert statuses == [ServingStatus.NOT_SERVING, ServingStatus.SERVING]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_patient", [False, True])
+@virtual
+async def test_request_passes_only_between_a_confirmed_read_and_the_end(is_patient: bool):
+    for events in permutations(["confirm", "time out", "pause", "end", "request"]):
+        reads, results = [], []
+        pending = SimpleNamespace(read_index=reads.append, last_sweep=lambda: 1, sweeps=0)
+        readiness = Readiness(1, pending, Mock(**{"leadership.leader": 2}), None, None)
+        readiness.start(readiness.open)
+        for count, event in enumerate(events, 1):
+            if event == "request":
+                readiness.wait(
+                    results.append, SimpleNamespace(is_patient=is_patient, has_left=False)
+                )
+            elif event == "end":
+                readiness.end("stopped")
+            elif event != "pause" and reads:
+                reads.pop()(None if event == "confirm" else RaftInternal("timed out"))
+            await asyncio.sleep(PATIENCE_SECONDS if event == "pause" else 0.01)
+            past = events[:count]
+            assert readiness.is_ready == ("confirm" in past and "end" not in past), past
+        at = events.index
+        admitted_at = max(at("confirm"), at("request"))
+        is_overdue = not is_patient and max(at("pause"), at("request")) < at("confirm")
+        passes = admitted_at < at("end") and not is_overdue
+        assert [result is None for result in results] == [passes], events
+        assert readiness.opened.is_set() == (at("confirm") < at("end"))

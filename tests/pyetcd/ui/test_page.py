@@ -5,6 +5,7 @@ import logging
 import re
 import urllib.error
 import urllib.request
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -53,14 +54,40 @@ def test_each_file_has_its_content_type_and_nosniff(etcd):
         assert headers["X-Content-Type-Options"] == "nosniff"
 
 
-def test_csp_allows_only_own_scripts_and_member_data(etcd):
+@pytest.mark.parametrize("name", ["", "index.html"])
+def test_csp_allows_only_own_scripts_and_member_data(etcd, name):
     policy = dict(
         rule.strip().split(" ", 1)
-        for rule in get(f"{etcd.url}/ui/")[1]["Content-Security-Policy"].split(";")
+        for rule in get(f"{etcd.url}/ui/{name}")[1]["Content-Security-Policy"].split(";")
     )
-    assert policy["default-src"] == "'none'"
-    assert policy["script-src"] == "'self'"
-    assert policy["connect-src"] == f"'self' {etcd.url}"
+    forbidden = "default-src", "base-uri", "form-action", "frame-ancestors", "trusted-types"
+    assert policy == dict.fromkeys(forbidden, "'none'") | {
+        "script-src": "'self'",
+        "style-src": "'self'",
+        "img-src": "'self' data:",
+        "connect-src": f"'self' {etcd.url}",
+        "require-trusted-types-for": "'script'",
+    }
+
+
+def test_other_sites_cannot_load_the_settings_or_any_file(etcd):
+    for name in ("", "app.js", "settings.js"):
+        headers = get(f"{etcd.url}/ui/{name}")[1]
+        assert headers["Cross-Origin-Resource-Policy"] == "same-origin"
+        assert headers["Cross-Origin-Opener-Policy"] == "same-origin"
+        assert headers["Referrer-Policy"] == "no-referrer"
+
+
+@pytest.mark.slow
+@virtual
+async def test_no_path_leads_out_of_the_static_directory(monkeypatch):
+    """This must hold without the router, which cleans up paths first."""
+    monkeypatch.setattr("pkgutil.get_data", lambda _, name: name.encode())
+    for parts in product(["a", "..", "", "a.js", "..%5ca"], ["a", ".."], ["a.js", "a.py"]):
+        name = "/".join(parts)
+        wire = Wire(Files(list).file).send(request(target=f"/ui/{name}"))
+        await asyncio.sleep(1)
+        assert wire.response().status == (200 if name == "a/a/a.js" else 404)
 
 
 @virtual

@@ -6,17 +6,21 @@ import ssl
 from contextlib import nullcontext
 from itertools import product
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trustme
 
 from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.base.certificates.files import TlsFiles
+from pyetcd.base.certificates.reload import FAILING_SECONDS, Reload
 from pyetcd.base.certificates.tls import Certificates, common_name
+from pyetcd.base.system.side_thread import SideThread
 from pyetcd.testing.certificates import Authority
 from raft.server import tls as raft_tls
 from tests.pyetcd.base.certificates.helpers import crl, handshake, install, shake_hands
 from tests.raft.server.certificates import issue
+from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.slow
 
@@ -143,3 +147,56 @@ def test_certificate_names_a_user_only_on_request_even_after_a_reload(tmp_path, 
         assert common_name(transport) == ("root" if has_auth or flag == "ca_file" else "")
         install(ca.path, read(ca.path))
         port.renew()
+
+
+@pytest.mark.parametrize("problem", [None, "broken", "hung", "bug"])
+@pytest.mark.parametrize("change", ["crl", "ca"])
+@virtual
+async def test_polling_applies_each_change_whatever_happens_to_the_other_files(
+    tmp_path, monkeypatch, problem, change
+):
+    ca, other, path = Authority(tmp_path), Authority(tmp_path, "other"), str(tmp_path / "crl")
+    own, visitor = ca.issue("own"), ca.issue("visitor")
+    client = Certificates(TlsFiles(*visitor, ca.path)).client()
+    install(path, crl())
+    port, threads = Certificates(TlsFiles(*own, ca.path, crl_file=path)), []
+
+    async def run(thread, job):
+        threads.append(thread)  # The first one reads the certificates.
+        if (thread is threads[0]) == (change == "crl"):
+            if problem == "bug":
+                raise RuntimeError
+            await asyncio.sleep(1000 * (problem == "hung"))
+        return job()
+
+    monkeypatch.setattr(SideThread, "run", run)
+    port.connections.recheck = recheck = Mock(side_effect=[RuntimeError, None])
+    if problem == "broken":
+        install(own[1] if change == "crl" else path, b"broken")
+    # A member that waits for its cluster stops polling, and starts again once it has found it.
+    for step in (port.start, port.stop, port.start):
+        step()
+        await asyncio.sleep(4.5)
+    await asyncio.sleep(10)
+    handshake(port.server, client)
+    install(*(path, crl(visitor[0], day=1)) if change == "crl" else (ca.path, read(other.path)))
+    await asyncio.sleep(5)
+    with pytest.raises(ssl.SSLError):
+        handshake(port.server, client)
+    assert recheck.call_count == 2
+    # A broken CRL has a report of its own.
+    assert port.is_reload_failing == (bool(problem) and (problem, change) != ("broken", "ca"))
+    port.stop()
+
+
+@virtual
+async def test_slow_read_is_adopted_by_a_later_poll_and_reported_meanwhile(monkeypatch, caplog):
+    monkeypatch.setattr(SideThread, "run", lambda _, job: asyncio.sleep(7.5, job()))
+    adopt = Mock()
+    reload = Reload("files", lambda: adopt)
+    await asyncio.sleep(100)
+    for count, seconds in product(range(2), range(1, 9)):
+        await reload.poll(1)
+        assert adopt.call_count == count + (seconds == 8)
+        assert reload.is_failing == (FAILING_SECONDS <= seconds < 8)
+        assert caplog.text.count("does not respond") == count + (seconds >= FAILING_SECONDS)

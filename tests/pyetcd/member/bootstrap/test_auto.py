@@ -1,6 +1,8 @@
 """A member without data finds its place with `-initial-cluster-state auto`."""
 
 import asyncio
+from contextlib import suppress
+from itertools import product
 from pathlib import Path
 from random import Random
 
@@ -14,8 +16,9 @@ from pyetcd.member.bootstrap.founding import QUIET_SECONDS
 from pyetcd.member.bootstrap.without_data import Dialer
 from pyetcd.server.cluster.membership import Member, Membership, cluster_id
 from pyetcd.server.cluster.peer_pages import Answer, Unreachable
+from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.startup.new_id import draw_id, forget_id, saved_id
-from pyetcd.server.startup.replacement import ReplaceRequest
+from pyetcd.server.startup.replacement import ReplaceRequest, hash_token
 from raft import DirectoryOutdated
 from raft.transport.handshake import Hello
 from tests.pyetcd.member.bootstrap.world import NAMES, OLD, PEERS, RUNNING, A, B, C, World
@@ -236,57 +239,11 @@ async def test_copied_directory_is_refused(tmp_path: Path) -> None:
         await start(world, tmp_path)
 
 
-@pytest.mark.parametrize(
-    "members",
-    [
-        pytest.param((UNNAMED, RUNNING.members[2], RUNNING.members[3]), id="third voter"),
-        pytest.param((OLD, RUNNING.members[2]), id="second voter that has run"),
-        pytest.param(
-            (UNNAMED._replace(is_learner=True), RUNNING.members[2], RUNNING.members[3]),
-            id="learner of two voters",
-        ),
-    ],
-)
-@virtual
-async def test_no_other_member_takes_a_listed_id(tmp_path: Path, members: tuple[Member]) -> None:
-    """That ID may have voted and acknowledged entries, even if it has not published its name."""
-    world = World()
-    world.serve(Membership(RUNNING.id, {member.id: member for member in members}), B)
-    world.replies = {B: ["later: there is no leader"]}
-    await reason(world, tmp_path)
-    assert world.questions[0].text.startswith("replace 1 ")
-
-
-@virtual
-async def test_earlier_release_lets_a_member_join_with_the_id_from_member_add(
-    tmp_path: Path,
-) -> None:
-    world = World()
-    world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: UNNAMED}), B, C)
-    world.replies = {B: ["3"], C: ["3"]}
-    identity = (await start(world, tmp_path)).identity
-    assert (identity.member_id, identity.joined) == (1, True)
-    assert [member.name for member in identity.members] == ["a", "b", "c"]
-
-
 @virtual
 async def test_silence_is_not_mistaken_for_an_earlier_release(tmp_path: Path) -> None:
     world = World()
     world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: UNNAMED}), B, C)
     assert await reason(world, tmp_path) == "no member of cluster feed is responding"
-
-
-@pytest.mark.parametrize(("name", "current"), [("", OLD), ("a", OLD), ("", UNNAMED)])
-@virtual
-async def test_second_voter_does_not_take_an_id_from_a_lagging_list(
-    tmp_path: Path, name: str, current: Member
-) -> None:
-    world = World()
-    lagging = {1: UNNAMED._replace(name=name), 2: RUNNING.members[2]}
-    world.serve(Membership(RUNNING.id, lagging), B)
-    world.serve(Membership(RUNNING.id, {7: current._replace(id=7), 2: RUNNING.members[2]}), C)
-    world.replies = {B: ["later: there is no leader"]}
-    assert "have lost their data" in await reason(world, tmp_path)
 
 
 class StaleWorld(World):
@@ -436,6 +393,25 @@ async def test_member_does_not_replace_one_with_a_different_name(tmp_path: Path)
     world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: OLD._replace(name="x")}), B, C)
     with pytest.raises(BootstrapError, match="belongs to x in cluster feed"):
         await start(world, tmp_path)
+    assert not world.questions
+
+
+@virtual
+async def test_member_looks_for_its_cluster_at_every_url_of_the_others(tmp_path: Path) -> None:
+    world, urls = World(), [f"{B}{digit}" for digit in range(5)]
+    world.dialers = {Dialer(1, tuple(urls[:2])), Dialer(1, tuple(urls[2:4]))}
+    await outcome(world, tmp_path, f"--initial-cluster={PEERS},b={urls[4]}")
+    assert {*world.asked} == {f"{url}/members" for url in (B, C, *urls)}
+
+
+@virtual
+async def test_request_names_the_token_the_cluster_and_the_urls_of_its_sender(tmp_path) -> None:
+    world = World()
+    world.serve(RUNNING, B)
+    await outcome(world, tmp_path, "--initial-cluster-token=own")
+    hello = world.questions[0]
+    assert (hello.cluster_id, hello.peer_urls) == (RUNNING.id, (A,))
+    assert ReplaceRequest.decode(hello.text) == (1, COMMAND_VERSION, True, hash_token("own"))
 
 
 @virtual
@@ -459,7 +435,7 @@ async def test_running_cluster_restarts_the_quiet_period(tmp_path: Path) -> None
 
 
 def save_id(directory: Path, member_id: int) -> None:
-    (directory / "a").mkdir()
+    (directory / "a").mkdir(exist_ok=True)
     (directory / "a" / "new-member-id").write_text(str(member_id))
 
 
@@ -476,15 +452,77 @@ async def test_saved_id_is_discarded_once_the_cluster_has_been_running(tmp_path:
     assert {question.sender for question in world.questions} == {identity.member_id}
 
 
+async def outcome(world: World, directory: Path, extra: str = "") -> Identity | None:
+    """Return the identity that a member obtains at once, or None if it waits."""
+    with suppress(TimeoutError):
+        return (await asyncio.wait_for(start(world, directory, extra=extra), 0.25)).identity
+    return None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("own_id", [1, 9])
+@pytest.mark.parametrize("origin", ["initial members", "other members", "learners"])
 @virtual
-async def test_saved_id_is_used_only_after_all_members_have_responded(tmp_path: Path) -> None:
-    save_id(tmp_path, 1)
-    world = World()
-    world.serve(UNPUBLISHED, B)
-    assert (await reason(world, tmp_path)).startswith("c is not responding, and may know")
-    world.add_empty(C, 3)
-    identity = (await start(world, tmp_path)).identity
-    assert (identity.member_id, identity.joined, identity.token) == (1, False, "etcd-cluster")
+async def test_saved_id_is_used_only_if_all_members_confirm_that_there_was_never_a_quorum(
+    tmp_path: Path, own_id: int, origin: str
+) -> None:
+    members = {
+        id: Member(id, NAMES[url], (url,), is_learner=origin == "learners" and url != A)
+        for id, url in ((own_id, A), (2, B), (3, C))
+    }
+    number = RUNNING.id if origin == "other members" else cluster_id(members)
+    # An ID stands for a list in which that member has published its client URLs.
+    for states in product(["down", "empty", "unpublished", *members], repeat=2):
+        save_id(tmp_path, own_id)
+        world = World()
+        world.add_empty(B, 20)  # This proves nothing while the other member is down.
+        task = asyncio.create_task(outcome(world, tmp_path))
+        await asyncio.sleep(0.05)
+        world.answers.clear()
+        for url, state in zip((B, C), states, strict=True):
+            cluster = Membership(number, dict(members))
+            if state in members:
+                cluster.publish(state, members[state].name, (url,), 1)
+            if state == "empty":
+                world.add_empty(url, 20)
+            elif state != "down":
+                world.serve(cluster, url)
+        expected = Identity(own_id, number, "a", "", True, tuple(sorted(members.values())))
+        if origin == "initial members":
+            expected = expected._replace(token="etcd-cluster", joined=False)
+        assert await task == (expected if {*states} - {"empty"} == {"unpublished"} else None), (
+            states
+        )
+        assert (world.waiting.member.id == own_id) == members.keys().isdisjoint(states)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reply", ["later: there is no leader", "refused: it runs", "3"])
+@virtual
+async def test_listed_id_is_taken_only_if_it_is_unused_and_cannot_be_replaced(tmp_path, reply):
+    """It may have voted, even if it has not published its name. Earlier releases reply "3"."""
+    added, second, third = UNNAMED._replace(id=7), *UNPUBLISHED.in_order()[1:]
+    entries = [
+        added,
+        added._replace(id=8),
+        added._replace(name="a"),
+        added._replace(is_learner=True),
+    ]
+    others = [[], [third], [third._replace(is_learner=True)]]
+    lists = [[entry, second, *more] for entry, more in product(entries, others)]
+    for views in product(lists, repeat=2):
+        world, number = World(), cluster_id(member.id for member in views[0])
+        world.replies = {B: [reply], C: [reply]}
+        for url, view in zip((B, C), views, strict=True):
+            world.serve(Membership(number, {member.id: member for member in view}), url)
+        (entry, *_), (other_entry, *_) = views
+        is_second_voter = not entry.is_learner and third not in views[0] + views[1]
+        is_unsupported = reply == "3" and (entry.is_learner or third in views[0])
+        found = await outcome(world, tmp_path, "--data-dir=memory:")
+        if entry == other_entry and not entry.name and (is_second_voter or is_unsupported):
+            assert (found.member_id, found.joined, found.member.name) == (entry.id, True, "a")
+        else:
+            assert found is None, views
 
 
 @virtual
@@ -499,14 +537,6 @@ async def test_saved_id_is_safe_once_all_members_were_seen_empty(tmp_path: Path)
     world.serve(Membership(UNPUBLISHED.id, members), B)
     identity = (await task).identity
     assert (identity.member_id, identity.joined, identity.token) == (1, True, "")
-
-
-@virtual
-async def test_member_that_was_added_later_does_not_write_the_first_entries(tmp_path: Path) -> None:
-    save_id(tmp_path, 1)
-    world = World()
-    world.serve(Membership(RUNNING.id, dict(UNPUBLISHED.members)), B, C)
-    assert (await start(world, tmp_path)).start is Start.JOIN
 
 
 @virtual

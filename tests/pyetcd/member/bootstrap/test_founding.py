@@ -1,7 +1,10 @@
 """When empty members bootstrap a cluster, and what they do about their backups."""
 
 import asyncio
+from contextlib import closing
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import product
 from pathlib import Path
 from random import Random
 from unittest.mock import Mock, patch
@@ -166,6 +169,45 @@ async def test_members_wait_while_backups_exist() -> None:
     backups.newest = ""
     assert isinstance(await pair.run(2 * BACKUP_SECONDS), Identity)
     assert not backups.restored
+
+
+@virtual
+async def test_no_cluster_is_created_before_the_backups_have_been_listed() -> None:
+    pair = Pair(Mock(find_newest=asyncio.Event().wait))
+    assert "is listing its backups" in str(await pair.run(3 * BACKUP_SECONDS, pause=1))
+
+
+@pytest.mark.slow
+@virtual
+async def test_only_the_member_with_the_newest_backup_creates_a_cluster_and_only_unopposed() -> (
+    None
+):
+    flags = Membership.initial(parse_urls_map(PEERS), "token")
+    config = parse(["--if-backups-exist=restore", "--initial-cluster-state=auto"], {})
+    # From the least to the most recent state
+    backups = [
+        NewestBackup(),
+        NewestBackup("/z/1.db", "earlier history", 99),
+        NewestBackup("/y/3.db", "history", 5),
+        NewestBackup("/x/2.db", "history", 6),
+    ]
+    for ranks, own, rival in product(product(range(4), repeat=3), range(3), range(3)):
+        members = [Waiting(member, flags.id) for member in flags.in_order()]
+        for at, member in enumerate(members):
+            member.backup, member.restores, member.is_creating = (
+                backups[ranks[at]],
+                True,
+                at == rival,
+            )
+        waiting, location = members.pop(own), FakeBackups()
+        location.find_newest = partial(asyncio.sleep, 0, waiting.backup)
+        with closing(Founding(config, flags, waiting, Hooks(backups=location))) as founding:
+            for _ in range(round(QUIET_SECONDS) + 2):
+                found = await founding.advance([member.describe() for member in members])
+                await asyncio.sleep(1)
+        creates = own == rival == ranks.index(max(ranks))
+        assert isinstance(found, Identity) == creates, (ranks, own, rival)
+        assert location.restored == [found] * (creates and any(ranks))
 
 
 @virtual

@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import ExitStack
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,15 +11,20 @@ import raft
 from pyetcd.base.parsers.urls import parse_urls_map
 from pyetcd.config import Config, parse
 from pyetcd.member.bootstrap import BootstrapError, Hooks, open_log
+from pyetcd.member.bootstrap.founding import QUIET_SECONDS
+from pyetcd.member.bootstrap.succession import record_conflict
 from pyetcd.member.initial_root import locking_commands
 from pyetcd.server import commands
 from pyetcd.server.cluster.membership import Membership
-from tests.pyetcd.member.bootstrap.world import NAMES, PEERS, World
+from pyetcd.server.startup.data_dir import FIRST_TIME
+from pyetcd.server.startup.new_id import saved_id
+from tests.pyetcd.member.bootstrap.world import NAMES, PEERS, RUNNING, A, B, C, World
 from tests.support.virtual_time import virtual
 
 FLAGS = Membership.initial(parse_urls_map(PEERS), "etcd-cluster")
 # The first member in this order is the one that bootstraps the cluster.
 OWN, SECOND, THIRD = (member.peer_urls[0] for member in FLAGS.in_order())
+AUTO = "--initial-cluster-state=auto"
 FORCE = "--force-new-cluster"
 
 
@@ -99,3 +105,83 @@ async def test_force_flag_removes_other_members(tmp_path: Path) -> None:
     entries = await start(World(), tmp_path, FORCE)
     changes = [raft.decode_change(entry.data) for entry in entries if entry.kind == raft.CONFIG]
     assert [change.changes[0].kind for change in changes].count(raft.REMOVE) == 2
+
+
+@virtual
+async def test_only_the_members_of_a_new_log_count_as_committed(tmp_path: Path) -> None:
+    """A running cluster without a root password must be able to overwrite the other entries."""
+    (tmp_path / "password").write_text("secret")
+    entries = await start(World(), tmp_path, f"--initial-root-password-file={tmp_path}/password")
+    disk, saved = raft.DiskStorage.open(raft.StorageConfig(tmp_path))
+    disk.close()
+    assert (saved.hard_state, saved.entries) == (raft.HardState(1, 0, 3), entries)
+    assert {(entry.term, entry.time) for entry in entries} == {(1, FIRST_TIME)}
+
+
+@pytest.mark.parametrize("flag", [AUTO, FORCE, "--initial-cluster-state=new"])
+@virtual
+async def test_no_flag_starts_a_member_that_has_met_a_rival(tmp_path: Path, flag: str) -> None:
+    await start(World(), tmp_path)
+    record_conflict(configure(tmp_path), "a rival")
+    with pytest.raises(BootstrapError, match="two clusters claim"):
+        await start(World(), tmp_path, flag)
+
+
+def data_in(directory: Path) -> dict[str, bytes]:
+    paths = directory.glob("member/*/*")
+    return {path.name: path.read_bytes() for path in paths if path.suffix in (".wal", ".snap")}
+
+
+UNUSABLE = [raft.CorruptRecord, raft.Unrecoverable, raft.UnrecognizedLog, raft.DirectoryOutdated]
+OTHER_ERRORS = [OSError, raft.UnknownFormat, raft.DirectoryLost, raft.RaftError]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("error", [*UNUSABLE, *OTHER_ERRORS, None])
+@virtual
+async def test_files_are_set_aside_only_if_they_are_unusable_and_the_cluster_replaces_the_member(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: type[Exception] | None
+) -> None:
+    """Without `error`, the member has a snapshot, but has lost its log."""
+    own = "--name=a", f"--initial-advertise-peer-urls={A}"
+    world = World()
+    if error:
+        await start(world, tmp_path, *own)
+        monkeypatch.setattr(raft.DiskStorage, "open", Mock(side_effect=error.__new__(error)))
+    (tmp_path / "member/snap").mkdir(parents=True, exist_ok=True)
+    (tmp_path / "member/snap/1.snap").write_text("data")
+    before, is_unusable = data_in(tmp_path), error not in OTHER_ERRORS
+
+    async def fails(expected: type[Exception], *flags: str) -> None:
+        with pytest.raises(expected):
+            await asyncio.wait_for(start(world, tmp_path, *own, *flags), QUIET_SECONDS + 1)
+        assert data_in(tmp_path) == before
+        assert not saved_id(configure(tmp_path))
+
+    await fails(TimeoutError if is_unusable else error, AUTO)
+    assert (world.waiting is not None and world.waiting.has_unusable_data) == is_unusable
+    world.serve(RUNNING, B, C)
+    world.replies = {B: ["accepted"]}
+    for flags in ([], ["--initial-cluster-state=existing"], *[[AUTO, FORCE]] * bool(error)):
+        await fails(error or BootstrapError, *flags)
+    if is_unusable:
+        assert await start(world, tmp_path, *own, AUTO) == []
+        assert data_in(tmp_path / "set-aside/1") == before
+        assert not saved_id(configure(tmp_path))
+
+
+@virtual
+async def test_outdated_log_is_used_again_only_by_force_and_in_a_new_branch(tmp_path: Path) -> None:
+    alone = f"--initial-cluster={NAMES[OWN]}={OWN}"
+    await start(World(), tmp_path, alone)
+    raft.DiskStorage.mark_outdated(raft.StorageConfig(tmp_path))
+    with pytest.raises(raft.DirectoryOutdated):
+        await start(World(), tmp_path, alone)
+    step = "--force-new-cluster-bump-revision=77"
+    (command,) = commands_in(await start(World(), tmp_path, alone, FORCE, step))
+    assert tuple(command.bump) == (0, 0, 77, False)
+
+
+@virtual
+async def test_force_flag_has_no_effect_on_a_first_start(tmp_path: Path) -> None:
+    assert await start(World(), tmp_path / "a", FORCE) == await start(World(), tmp_path / "b")

@@ -234,6 +234,30 @@ async def test_joining_member_takes_its_identity_from_the_cluster() -> None:
     )
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("advertised", ["", f"--initial-advertise-peer-urls={A}"])
+@pytest.mark.parametrize("is_learner", [False, True])
+async def test_joining_member_that_has_run_before_is_refused_unless_more_lists_disagree(
+    advertised: str, is_learner: bool
+) -> None:
+    """It has lost its votes and log entries. etcd accepts it."""
+    others = {id: Member(id, f"m{id}", (f"{B}{id}", f"{C}{id}")) for id in (1, 2, 3)}
+    listed = [f"{other.name}={url}" for other in others.values() for url in other.peer_urls]
+    line = f"--name=a {advertised} {JOINING} --initial-cluster=a={A},{','.join(listed)}"
+    added = Member(7, "", (A,), is_learner=is_learner)
+    has_run = added._replace(name="a", client_urls=(A,))
+    for entries in product([has_run], *[[added, has_run, None]] * 2):
+        fake = FakeNetwork()
+        for id, entry in enumerate(entries, 1):
+            if entry:
+                fake.serve(Membership(9, others | {7: entry}), f"{C}{id}")
+        if entries.count(added) > entries.count(has_run):
+            assert (await plan_of(line, fake)).identity.member_id == 7
+        else:
+            assert "member 7 has already been bootstrapped" in await error_of(line, fake)
+        assert f"{A}/members" not in fake.asked
+
+
 async def test_joining_member_uses_the_first_response() -> None:
     fake = FakeNetwork(silent={f"{B}/members"})
     fake.serve(RUNNING, C)
@@ -247,15 +271,6 @@ async def test_joining_member_matches_host_names_with_addresses() -> None:
     fake.serve(running, B)
     line = f"-name a -initial-cluster a={A},b={B} -initial-cluster-state existing"
     assert (await plan_of(line, fake)).identity.members[1] == running.members[2]
-
-
-async def test_joining_member_that_has_run_before_is_refused() -> None:
-    """It has lost its votes and log entries. etcd accepts it."""
-    fake = FakeNetwork()
-    fake.serve(RUNNING, C)
-    line = f"-name b -initial-cluster {PEERS} -initial-cluster-state existing -data-dir d"
-    error = await error_of(line, fake)
-    assert error.startswith("member 2 has already been bootstrapped, but d has no log of it")
 
 
 @pytest.mark.parametrize(

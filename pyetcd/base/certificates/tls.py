@@ -317,9 +317,7 @@ def _warn_of_weakness(
 def _refuse_common_name(files: TlsFiles) -> None:
     """Raise TlsError if the certificate for outgoing connections has a common name."""
     path = files.client_cert_file or files.cert_file
-    if not path or files.self_signed is not None:
-        return
-    if name := read_common_name(path):
+    if path and (name := read_common_name(path)):
         raise TlsError(
             f"cert has non empty Common Name ({name}): {path}; members would take all"
             " clients of this proxy for that user. Use a certificate without a common name"

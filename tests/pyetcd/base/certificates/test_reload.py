@@ -12,7 +12,7 @@ import pytest
 import trustme
 
 from pyetcd.base.certificates.contexts import TlsError
-from pyetcd.base.certificates.files import TlsFiles
+from pyetcd.base.certificates.files import SelfSigned, TlsFiles
 from pyetcd.base.certificates.reload import FAILING_SECONDS, Reload
 from pyetcd.base.certificates.tls import Certificates, common_name
 from pyetcd.base.system.side_thread import SideThread
@@ -124,7 +124,11 @@ def test_grpc_connections_of_a_proxy_follow_its_files(tmp_path, has_client_pair)
     if has_client_pair:
         files = TlsFiles(*other.issue("own"), bundle, client_cert_file=cert, client_key_file=key)
     proxy = Certificates(files)
-    handshake(member, proxy.client("h2"))
+    assert shake_hands(member, proxy.client("h2"))[0].selected_alpn_protocol() == "h2"
+    handshake(
+        Certificates(TlsFiles(cert, key)).server,
+        Certificates(TlsFiles(ca_file=bundle)).client("h2"),
+    )
     install(bundle, read(other.path))
     proxy.renew()
     with pytest.raises(ssl.SSLCertVerificationError):
@@ -179,11 +183,12 @@ async def test_polling_applies_each_change_whatever_happens_to_the_other_files(
         await asyncio.sleep(4.5)
     await asyncio.sleep(10)
     handshake(port.server, client)
+    port.on_change = Mock()
     install(*(path, crl(visitor[0], day=1)) if change == "crl" else (ca.path, read(other.path)))
     await asyncio.sleep(5)
     with pytest.raises(ssl.SSLError):
         handshake(port.server, client)
-    assert recheck.call_count == 2
+    assert (recheck.call_count, port.on_change.call_count) == (2, 1)
     # A broken CRL has a report of its own.
     assert port.is_reload_failing == (bool(problem) and (problem, change) != ("broken", "ca"))
     port.stop()
@@ -200,3 +205,11 @@ async def test_slow_read_is_adopted_by_a_later_poll_and_reported_meanwhile(monke
         assert adopt.call_count == count + (seconds == 8)
         assert reload.is_failing == (FAILING_SECONDS <= seconds < 8)
         assert caplog.text.count("does not respond") == count + (seconds >= FAILING_SECONDS)
+
+
+def test_proxy_refuses_a_named_client_certificate_even_beside_a_self_signed_one(tmp_path):
+    cert, key = Authority(tmp_path).issue("root")
+    files = TlsFiles(f"{tmp_path}/cert", f"{tmp_path}/key", self_signed=SelfSigned(("a",), 1))
+    Certificates(files).client("h2")
+    with pytest.raises(TlsError, match="Common Name"):
+        Certificates(files._replace(client_cert_file=cert, client_key_file=key)).client("h2")

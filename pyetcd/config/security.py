@@ -77,7 +77,7 @@ def read_jwt(settings: Settings) -> JwtConfig | None:
     if not algorithm:
         methods = ", ".join(_SIGN_METHODS.values())
         raise ConfigError(f"--auth-token {text}: set sign-method to one of {methods}")
-    if jwt.has_secret and (private is None or public is not None):
+    if jwt.has_secret and public is not None:
         raise ConfigError(
             f"--auth-token {text}: {algorithm} has no public key; use priv-key=FILE with a secret,"
             " or sign-method=RS256"

@@ -159,3 +159,13 @@ def test_any_sign_of_tls_protects_all_discovery_endpoints_without_a_scheme():
         found = parse([*flags, *f"--discovery-{sign}".split()], {}).discovery_v3
         assert {*found.endpoints} == {"https://a:1", "https://b:1"}
         assert found == plain._replace(endpoints=found.endpoints, uses_tls=True, **fields)
+
+
+def test_self_signed_certificates_need_a_directory_and_a_lifetime_and_cause_a_warning():
+    flags = ["--auto-tls", "--listen-client-urls=https://:1", "--tls-min-version="]
+    assert unless_rejected([*flags, "--data-dir=memory:"]) is None
+    assert "does not authenticate the other side" in str(unless_rejected(flags).notes)
+    for years in (0, 1, 100, 101):
+        config = unless_rejected([*flags, f"--self-signed-cert-validity={years}"])
+        expected = SelfSigned(("localhost",), years) if years in (1, 100) else None
+        assert (config and config.client_tls.self_signed) == expected

@@ -1,13 +1,17 @@
 """Ordinary requests over HTTP/2 have the handlers of HTTP/1.1."""
 
 from collections.abc import Callable
+from itertools import product
+from types import SimpleNamespace
 
 import pytest
 
 from pyetcd.http import TEXT_PLAIN, Request
 from pyetcd.http.budget import CONNECTION_BYTES
 from pyetcd.http.response import TOO_MANY_REQUESTS
+from pyetcd.http.streams import Http2Stream
 from pyetcd.protocol.framing import frames as f
+from tests.support.http import Wire
 from tests.support.http2 import OneConnection, field, head
 
 GET = b"\x82\x86\x84" + field(b":authority", b"host:1")
@@ -19,9 +23,12 @@ class Server(OneConnection):
 
     def __init__(self, handler: Callable[[Request], None] | None = None) -> None:
         self.requests: list[Request] = []
-        super().__init__(lambda *_: None, handler or self.requests.append)
+        super().__init__(self._note_streams, handler or self.requests.append)
         self.receive(f.PREFACE + f.frame(f.SETTINGS, 0, f.CONNECTION, b""))
         self.take()
+
+    def _note_streams(self, streams: object, *_: object) -> None:
+        self.streams = streams
 
     def statuses(self) -> list[bytes]:
         """Return the end of the first header block of each answer."""
@@ -140,3 +147,29 @@ def test_body_that_exceeds_the_connection_budget_is_refused() -> None:
     server.receive(head(1, POST, end=False) + data(bytes(16_000), end=False) * 3 + data(b""))
     assert server.requests == []
     assert TOO_MANY_REQUESTS in server.take()
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_certificate_identifies_nobody_if_any_header_reveals_a_proxy(version: int) -> None:
+    marks = b"x-etcd-proxy forwarded via x-real-ip".split()
+    marks += [b"x-forwarded-" + word for word in (b"for", b"host", b"proto")]
+    certificate = {"subject": [[("commonName", "root")]], "serialNumber": "01"}
+    tls = {"sslcontext": SimpleNamespace(names_users=True), "peercert": certificate}
+    for extra in ({}, tls | {"peercert": None}, tls):
+        server = Server()
+        wire = Wire(server.requests.append)
+        wire.transport.get_extra_info = server.transport.get_extra_info = extra.get
+        cases = product([b"", b"1"], [b"other", *marks])
+        for number, (value, name) in enumerate(cases):
+            if version == 1:
+                wire.send(b"GET / HTTP/1.1\r\nHost: x\r\n%b: %b\r\n\r\n" % (name.title(), value))
+            else:
+                fields = b"\x82\x87\x84" + field(name, value)  # Any client can claim https.
+                server.receive(head(2 * number + 1, fields))
+            request, is_own = server.requests.pop(), extra is tls and name not in marks
+            assert (request.common_name, request.has_certificate) == ("root" * is_own, is_own)
+            if version == 2:  # A gRPC call has only a stream.
+                call = Http2Stream(server.streams, f.number(99), {name: value})
+                assert (call.common_name, call.has_certificate) == ("root" * is_own, is_own)
+            assert request.is_secure == bool(extra)
+            request.respond(200)

@@ -73,3 +73,6 @@ def test_address_with_two_schemes_is_bound_once(tmp_path: Path) -> None:
         urls = (f"http://127.0.0.1:{free}", f"https://127.0.0.1:{free}", f"unix://{tmp_path}/s")
         ports = bind_urls(urls, closing)
         assert [port[1:] for port in ports] == [(True, True), (False, True)]
+        urls = f"unix://{tmp_path}/a", f"unixs://{tmp_path}/a", f"unixs://{tmp_path}/b"
+        ports = bind_urls((*urls, "http://127.0.0.1:0", "https://127.0.0.1:0"), closing)
+        assert [port.accepts_plain for port in ports] == [True, False, True, False]

@@ -305,6 +305,7 @@ async def test_member_sets_only_a_locked_password_and_checks_again_before_each_a
         v2, v3 = auth_after(*with_passwords(v2_hash, v3_hash))
         v2.enabled, v3.enabled = v2_enabled, v3_enabled
         server, done = Mock(call_later=asyncio.get_running_loop().call_later), Mock()
+        server.readiness.obstacle = ""
         server.config = parse([], {"ETCD_ROOT_PASSWORD": "own"})
         passwords = Mock(hash=lambda password, on_hashed: on_hashed(password.decode()))
         InitialRoot(server, v2, v3, passwords, is_new=True).unlock(done)

@@ -67,6 +67,30 @@ def test_verdict_believes_the_highest_term_and_then_the_leader():
         assert quorum.tolerance == (1 if has_leader and leaders[0] else -1)
 
 
+def test_verdict_allows_for_every_broken_link():
+    ids = {1, 2, 3, 4}
+    for broken in combinations(combinations((2, 3, 4), 2), 2):
+        reports = [
+            Report(id, leader=1, responsive=[to for to in ids if {id, to} not in map(set, broken)])
+            for id in sorted(ids)
+        ]
+        observed = [Observed(report.id, "m", report=report) for report in reports]
+        assert assess(reports[0], observed).tolerance == survivable(ids, ids, broken)
+
+
+def test_member_trusts_its_own_report_before_it_is_in_the_member_list():
+    assert assess(Report(1), [Observed(2, "m")]).tolerance == -1
+
+
+def test_overload_means_that_all_running_followers_lag_with_working_disks():
+    for leader, is_behind, full in product((0, 1), (False, True), ([], [3])):
+        usual = Report(leader=leader, responsive=[1, 2, 3], full=full, is_far_behind=True)
+        reports = {id: replace(usual, id=id) for id in (1, 2, 3)}
+        reports[3].is_far_behind = is_behind
+        observed = [Observed(id, "m", report=reports.get(id)) for id in (1, 2, 3, 4)]
+        assert assess(reports[1], observed).is_overloaded == bool(leader and is_behind and not full)
+
+
 def leader_with(states: dict[int, str]) -> SimpleNamespace:
     """Return member 1, which leads members that have one state each."""
     peers = {id: state for id, state in states.items() if id != 1}
@@ -118,3 +142,9 @@ def test_metric_counts_only_voters_that_respond_keep_up_and_can_write():
             expected = min(expected, 0)
         values = [metric.rows[0][-1] for metric in tolerance_metrics(server)]
         assert values == [len(voters), expected, states[1] == "stalled"], states
+
+
+def test_follower_leaves_it_to_its_leader_whether_writes_have_stopped():
+    server = leader_with({1: "full", 2: "fine", 3: "down"})
+    server.is_leader = False
+    assert [*tolerance_metrics(server)][1].rows == [((), 0)]

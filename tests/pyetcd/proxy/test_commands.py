@@ -14,6 +14,7 @@ import pytest
 from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.base.certificates.files import SelfSigned
 from pyetcd.base.certificates.self_signed import create_if_needed
+from pyetcd.client import BadSetting
 from pyetcd.config import parse
 from pyetcd.config.proxies import parse_gateway, parse_grpc_proxy
 from pyetcd.embed import Server
@@ -176,3 +177,6 @@ async def test_discovered_members_without_tls_are_used_only_on_request(
             await (await start(parse_words([*words, "--discovery-srv-name=x", *flags]))).stop()
             assert listed.call_args.args[0] == expected
         discover.assert_called_once_with("a.invalid", suffix="x")
+    discover.side_effect = BadSetting("no records")
+    with pytest.raises(ListenError, match="no records"):
+        await start(parse_words(words))

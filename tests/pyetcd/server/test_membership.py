@@ -355,3 +355,9 @@ def test_publishing_changes_neither_the_vote_nor_the_peer_urls(is_learner: bool)
     members = cluster(Member(1, "", ("peer",), is_learner=is_learner))
     members.publish(1, "a", ("client",), 2)
     assert members.in_order() == [Member(1, "a", ("peer",), ("client",), 2, is_learner)]
+
+
+def test_replacement_is_remembered_and_can_increase_the_command_version() -> None:
+    members = cluster(member(1))
+    members.replace(1, 9, 3)
+    assert (members.replaced, members.command_version) == ({9: 1}, 3)

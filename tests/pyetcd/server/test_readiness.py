@@ -274,6 +274,7 @@ def test_health_service_tells_whether_a_member_has_caught_up():
 @pytest.mark.parametrize("is_patient", [False, True])
 @virtual
 async def test_request_passes_only_between_a_confirmed_read_and_the_end(is_patient: bool):
+    client = SimpleNamespace(is_patient=True, has_left=False)
     for events in permutations(["confirm", "time out", "pause", "end", "request"]):
         reads, results = [], []
         pending = SimpleNamespace(read_index=reads.append, last_sweep=lambda: 1, sweeps=0)
@@ -281,9 +282,7 @@ async def test_request_passes_only_between_a_confirmed_read_and_the_end(is_patie
         readiness.start(readiness.open)
         for count, event in enumerate(events, 1):
             if event == "request":
-                readiness.wait(
-                    results.append, SimpleNamespace(is_patient=is_patient, has_left=False)
-                )
+                readiness.wait(results.append, client if is_patient else None)
             elif event == "end":
                 readiness.end("stopped")
             elif event != "pause" and reads:

@@ -83,7 +83,7 @@ def test_other_sites_cannot_load_the_settings_or_any_file(etcd):
 async def test_no_path_leads_out_of_the_static_directory(monkeypatch):
     """This must hold without the router, which cleans up paths first."""
     monkeypatch.setattr("pkgutil.get_data", lambda _, name: name.encode())
-    for parts in product(["a", "..", "", "a.js", "..%5ca"], ["a", ".."], ["a.js", "a.py"]):
+    for parts in product(["a", "..", "", "a.js", "..%5ca", "%ff"], ["a", ".."], ["a.js", "a.py"]):
         name = "/".join(parts)
         wire = Wire(Files(list).file).send(request(target=f"/ui/{name}"))
         await asyncio.sleep(1)

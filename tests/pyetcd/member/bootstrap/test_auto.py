@@ -103,6 +103,16 @@ async def test_empty_members_bootstrap_one_cluster(tmp_path: Path) -> None:
 
 
 @virtual
+async def test_sole_member_creates_a_cluster_once_others_have_had_time_to_dial_it(tmp_path) -> None:
+    world = World()
+    world.dialers = set()
+    task = asyncio.create_task(start(world, tmp_path, extra=f"--initial-cluster=a={A}"))
+    await asyncio.sleep(2.9)
+    assert not task.done()
+    assert (await task).start is Start.NEW
+
+
+@virtual
 async def test_no_cluster_is_created_while_a_member_is_unreachable(tmp_path: Path) -> None:
     """It may have the data."""
     world = World()

@@ -51,6 +51,8 @@ def test_member_in_a_subdirectory_is_reported(tmp_path: Path) -> None:
     config = parse(["-data-dir", str(tmp_path)], {})
     with pytest.raises(BootstrapError, match=r"set --data-dir .*default.etcd"):
         find_other_log(config)
+    config.member_dir.mkdir()
+    assert "there is no log" in find_other_log(config)
 
 
 def test_image_never_starts_empty_beside_bitnami_data(tmp_path: Path, monkeypatch) -> None:
@@ -94,7 +96,9 @@ def test_unreadable_bitnami_volume_is_assumed_to_have_data(tmp_path: Path, monke
     [
         ("--initial-cluster-state=auto --if-backups-exist=restore --backup-dir=b", True),
         ("--initial-cluster-state=auto --backup-dir=b", False),
-        ("--initial-cluster-state=auto", False),
+        ("--initial-cluster-state=auto --if-backups-exist=restore", False),
+        ("--initial-cluster-state=auto --if-backups-exist=ignore --backup-dir=b", False),
+        ("--initial-cluster-state=existing --if-backups-exist=restore --backup-dir=b", False),
         ("--backup-dir=b", False),
     ],
 )

@@ -106,6 +106,10 @@ class FakeStore:
 
     def _list(self) -> Reply:
         nodes: list[dict[str, object]] = [{"key": "/x/_config", "dir": True, "createdIndex": 1}]
+        # None of these is a registration.
+        stray = {"key": "/x/1", "value": "z=http://z:1", "createdIndex": 1}
+        nodes += [stray | {name: None} for name in stray]
+        nodes += [stray | {"dir": True}, stray | {"key": "/x/_config"}]
         nodes += [
             {"key": f"/x/{member}", "value": value, "createdIndex": created}
             for member, (created, value) in self.keys.items()
@@ -184,6 +188,14 @@ async def test_member_that_loses_the_race_for_the_last_slot_is_rejected() -> Non
 
     with pytest.raises(ClusterFull):
         await Discovery(URL, race, store.sleep).join("a", A, TOKEN)
+
+
+async def test_refused_registration_stops_the_member() -> None:
+    replies = [b'{"node": {"value": "1"}}', b'{"node": {}}']
+    store = FakeStore(troubles=[Reply(200, 1, body) for body in replies])
+    store.troubles.append(Reply(401, 1, b'{"message": "read-only"}'))
+    with pytest.raises(BootstrapError, match="returned 401: read-only"):
+        await store.discovery().join("a", A, TOKEN)
 
 
 async def test_crashed_member_reuses_its_registration() -> None:

@@ -173,8 +173,19 @@ async def test_members_wait_while_backups_exist() -> None:
 
 @virtual
 async def test_no_cluster_is_created_before_the_backups_have_been_listed() -> None:
-    pair = Pair(Mock(find_newest=asyncio.Event().wait))
+    listing = Mock(wraps=asyncio.Event().wait)
+    pair = Pair(Mock(find_newest=listing))
     assert "is listing its backups" in str(await pair.run(3 * BACKUP_SECONDS, pause=1))
+    assert listing.call_count == 1
+
+
+@virtual
+async def test_member_yields_to_another_that_finds_a_backup_during_the_quiet_period() -> None:
+    pair = Pair()
+    await pair.run(QUIET_SECONDS)
+    pair.other.backup, pair.other.restores = NewestBackup("1.db"), True
+    assert isinstance(await pair.run(1), str)
+    assert not pair.own.is_creating
 
 
 @pytest.mark.slow
@@ -207,6 +218,7 @@ async def test_only_the_member_with_the_newest_backup_creates_a_cluster_and_only
                 await asyncio.sleep(1)
         creates = own == rival == ranks.index(max(ranks))
         assert isinstance(found, Identity) == creates, (ranks, own, rival)
+        assert waiting.is_creating == (own == ranks.index(max(ranks)))
         assert location.restored == [found] * (creates and any(ranks))
 
 

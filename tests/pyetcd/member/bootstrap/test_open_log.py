@@ -1,20 +1,22 @@
 """What a starting member writes to its log, depending on its flags and its peers."""
 
 import asyncio
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 import raft
+from pyetcd.backup.evidence import NewestBackup
 from pyetcd.base.parsers.urls import parse_urls_map
 from pyetcd.config import Config, parse
-from pyetcd.member.bootstrap import BootstrapError, Hooks, open_log
+from pyetcd.member.bootstrap import BootstrapError, Hooks, Start, open_log
 from pyetcd.member.bootstrap.founding import QUIET_SECONDS
 from pyetcd.member.bootstrap.succession import record_conflict
 from pyetcd.member.initial_root import locking_commands
 from pyetcd.server import commands
+from pyetcd.server.branches.revision_floor import Revisions
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.startup.data_dir import FIRST_TIME
 from pyetcd.server.startup.new_id import saved_id
@@ -38,10 +40,11 @@ def configure(directory: Path, *flags: str) -> Config:
     return parse([*line.split(), f"--data-dir={directory}", *flags], {})
 
 
-async def start(world: World, directory: Path, *flags: str) -> list[raft.Entry]:
+async def start(world: World, directory: Path, *flags: str, backups=None) -> list[raft.Entry]:
     """Open and close the log, and return its entries."""
     storage = raft.StorageConfig(directory, segment_bytes=4096)
-    config, hooks = configure(directory, *flags), Hooks(locking_commands=locking_commands())
+    config = configure(directory, *flags)
+    hooks = Hooks(backups=backups, locking_commands=locking_commands())
     with ExitStack() as closing:
         _, _, recovered = await open_log(config, storage, None, world.network(), closing, hooks)
     return recovered.entries
@@ -185,3 +188,56 @@ async def test_outdated_log_is_used_again_only_by_force_and_in_a_new_branch(tmp_
 @virtual
 async def test_force_flag_has_no_effect_on_a_first_start(tmp_path: Path) -> None:
     assert await start(World(), tmp_path / "a", FORCE) == await start(World(), tmp_path / "b")
+
+
+@virtual
+async def test_only_auto_moves_the_snapshots_of_a_member_without_a_log(tmp_path: Path) -> None:
+    (snapshot := tmp_path / "member/snap/1.snap").parent.mkdir(parents=True)
+    snapshot.touch()
+    with suppress(raft.RaftError):
+        await start(World(), tmp_path)
+    assert not (tmp_path / "set-aside").exists()
+
+
+@virtual
+async def test_member_in_memory_restarts_from_its_own_files_and_is_never_repaired(tmp_path) -> None:
+    storage, files = raft.StorageConfig(tmp_path, segment_bytes=4096), raft.MemoryFiles()
+
+    async def plan_with(*flags: str):
+        config = configure(tmp_path, *flags)
+        with ExitStack() as closing:
+            return (await open_log(config, storage, files, World().network(), closing))[0]
+
+    first = await plan_with()
+    assert await plan_with() == first._replace(start=Start.RESTART)
+    raft.DiskStorage.mark_outdated(storage, files)
+    with pytest.raises(raft.DirectoryOutdated):
+        await asyncio.wait_for(plan_with(AUTO), 1)
+    assert len((await plan_with(FORCE)).forced.removed_members) == 2
+    assert not data_in(tmp_path)
+
+
+@pytest.mark.parametrize("backup", ["", "1.db"])
+@virtual
+async def test_first_entries_are_written_only_if_no_backup_was_restored(
+    tmp_path, monkeypatch, backup
+):
+    snapshot, disk = raft.SnapshotMeta(9, 1, raft.Configuration()), Mock()
+
+    async def restore(identity) -> None:
+        recovered = raft.Recovered(identity.encode(), snapshot=snapshot)
+        monkeypatch.setattr(raft, "DiskStorage", Mock(open=lambda *_: (disk, recovered)))
+
+    world = World()
+    world.dialers = set()
+    backups = Mock(find_newest=AsyncMock(return_value=NewestBackup(backup)), restore=restore)
+    flags = AUTO, "--if-backups-exist=restore", f"--initial-cluster={NAMES[OWN]}={OWN}"
+    assert len(await start(world, tmp_path, *flags, backups=backups)) == (0 if backup else 1)
+
+
+@virtual
+async def test_forced_start_exceeds_the_revisions_in_the_backups(tmp_path: Path) -> None:
+    await start(World(), tmp_path)
+    backups = Mock(compare=AsyncMock(return_value=Mock(known=Revisions(5, 6))))
+    (command,) = commands_in(await start(World(), tmp_path, FORCE, backups=backups))
+    assert tuple(command.bump)[:2] == (5, 6)

@@ -271,6 +271,8 @@ async def test_joining_member_matches_host_names_with_addresses() -> None:
     fake.serve(running, B)
     line = f"-name a -initial-cluster a={A},b={B} -initial-cluster-state existing"
     assert (await plan_of(line, fake)).identity.members[1] == running.members[2]
+    # Two spellings of one address must not both match the same entry.
+    assert "unmatched" in await error_of(line.replace(A, "http://host-b:1"), fake)
 
 
 @pytest.mark.parametrize(

@@ -46,8 +46,8 @@ async def force_new_cluster(
     if alone is not None:
         members = Membership(identity.cluster_id)
         if recovered.snapshot is not None:
-            chunks = disk.read_snapshot(recovered.snapshot)
-            members = decode_head(next(chunks, b""), "the snapshot")
+            head = next(disk.read_snapshot(recovered.snapshot), b"")
+            members = decode_head(head, "the snapshot")
         await require_stopped(recovered, members, identity.member_id, network)
     last = recovered.entries[-1] if recovered.entries else recovered.snapshot
     assert last is not None, "the log contains this member"

@@ -1,5 +1,6 @@
 """A flag that restricts connections either reaches its own port unchanged, or is reported."""
 
+import os
 import ssl
 from itertools import permutations, product
 
@@ -169,3 +170,51 @@ def test_self_signed_certificates_need_a_directory_and_a_lifetime_and_cause_a_wa
         config = unless_rejected([*flags, f"--self-signed-cert-validity={years}"])
         expected = SelfSigned(("localhost",), years) if years in (1, 100) else None
         assert (config and config.client_tls.self_signed) == expected
+
+
+@pytest.mark.parametrize("port", ["client", "peer"])
+def test_security_section_of_a_file_restricts_its_own_port_or_is_rejected(tmp_path, port):
+    def load(*lines: str):
+        section = "\n  ".join(
+            [f"{port}-transport-security:", "cert-file: c", "key-file: k", *lines]
+        )
+        (tmp_path / "file").write_text(f"listen-{port}-urls: https://a:1\n{section}")
+        config = unless_rejected([f"--config-file={tmp_path}/file"])
+        return config and getattr(config, f"{port}_tls")
+
+    for field, line in {
+        "ca_file": "ca-file: a",
+        "client_cert_auth": "client-cert-auth: true",
+        "crl_file": "crl-file: r",
+        "allowed_names": "allowed-cn: [m, N]",
+        "allowed_hosts": "allowed-hostname: g,h",
+    }.items():
+        fields = {*PAIR.split(), "trusted_ca_file", field}
+        assert load("trusted-ca-file: t", line) == expected_files(fields, port, has_tls=True)
+        for mistake in (f"x{line}", f"{line.partition(':')[0].upper()}:"):
+            assert load("trusted-ca-file: t", line, mistake) is None
+
+
+def test_switch_is_off_only_if_its_value_says_so():
+    meanings = dict.fromkeys(["1", "t", "True", "y", "YES", "on", "'true'", "true\r"], True)
+    meanings |= dict.fromkeys(["0", "f", "False", "n", "NO", "off"], False)
+    for word in (*meanings, "", "2", "enabled"):
+        config = unless_rejected([*PEER, f"--peer-client-cert-auth={word}"])
+        assert (config and config.peer_tls.client_cert_auth) is meanings.get(word)
+
+
+def test_allowed_origin_loses_only_the_default_port_of_its_own_scheme():
+    for scheme, port in product(["http", "https"], ["", ":80", ":443", ":8080", ":8443"]):
+        is_default = scheme + port in ("http:80", "https:443")
+        expected = f"{scheme}://a80{'' if is_default else port}"
+        assert parse([f"--cors={scheme}://A80{port}/path"], {}).cors == {expected}
+
+
+def test_embedded_member_finds_all_its_certificate_files_from_any_directory():
+    fields = {field for field in FIELDS if field.endswith("_file")}
+    flags = [*flags_for(fields, "client"), *flags_for(fields, "peer"), "--peer-client-cert-auth"]
+    config = unless_rejected([*flags, "--listen-client-urls=https://a:1"])
+    paths = {field: os.path.abspath(FIELDS[field][1]) for field in fields}
+    moved = config.with_absolute_paths()
+    assert moved.client_tls == config.client_tls._replace(**paths)
+    assert moved.peer_tls == config.peer_tls._replace(**paths)

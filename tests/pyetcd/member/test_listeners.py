@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import product
 from pathlib import Path
 
@@ -11,10 +11,16 @@ import trustme
 
 from pyetcd.config.proxies import parse_grpc_proxy
 from pyetcd.member import Environment, RunningMember
-from pyetcd.member.bootstrap.remote import http_get
+from pyetcd.member.bootstrap.remote import http_get, look, real_network
 from pyetcd.proxy import Proxy
 from pyetcd.proxy.commands import start_grpc_proxy
+from pyetcd.proxy.discovery.options import read_options
+from pyetcd.proxy.discovery.service import DiscoveryService
 from pyetcd.testing.certificates import Authority
+from pyetcd.v3.machine.commands import DisableAuth
+from raft import PeerRejected
+from raft.transport.addresses import close_ports
+from raft.transport.handshake import Hello
 from scripts.harness.processes import free_port
 from tests.pyetcd.base.certificates.helpers import crl, install
 from tests.pyetcd.member_world import World, in_loop
@@ -156,17 +162,19 @@ async def test_only_a_server_from_the_members_ca_receives_anything(tmp_path, kin
     context = site.context(issuer, ssl.PROTOCOL_TLS_SERVER)
 
     async def accept(reader, writer) -> None:
-        with closing(writer):
-            try:
-                await writer.start_tls(context)
-                received.append(await reader.read(1) != b"")
-            except OSError:
-                received.append(False)
+        try:
+            await writer.start_tls(context)
+            received.append(await reader.read(1) != b"")
+        except OSError:
+            received.append(False)
+        writer.transport.abort()
 
-    with closing(await asyncio.start_server(accept, "127.0.0.1", site.ports["remote"])):
-        async with site.run(kind):
-            # A member first asks for the member list, and then dials with its Raft transport.
-            await until(lambda: received.count(issuer == "peer") > (kind == "member"))
+    server = await asyncio.start_server(accept, "127.0.0.1", site.ports["remote"])
+    async with site.run(kind):
+        # A member first asks for the member list, and then dials with its Raft transport.
+        await until(lambda: received.count(issuer == "peer") > (kind == "member"))
+    await close_ports([server])
+    await until(lambda: len(asyncio.all_tasks()) == 1)
     assert any(received) == (issuer == "peer")
 
 
@@ -199,3 +207,48 @@ async def test_client_port_checks_origins_and_hosts_whatever_it_serves(tmp_path,
         assert int(head.split()[1]) == status
     assert (await world.ask("POST", "/ui/keys/children", "{}"))[0] == (404 if more else 200)
     await member.abort()
+
+
+@in_loop
+async def test_revocations_of_both_ports_survive_a_restart_with_an_older_list(tmp_path):
+    site, saved = Site(tmp_path), tmp_path / "data/member"
+    for content in (crl(*(cert for cert, _ in site.visitors.values()), day=1), crl()):
+        install(site.crl, content)
+        async with site.run("member", f"--data-dir={saved.parent}"):
+            for side in site.visitors:
+                assert not await head_from(site.ports[side], site.context(side))
+                await until((saved / f"revoked-{side}s.json").exists)
+
+
+@in_loop
+async def test_waiting_member_reports_every_url_of_every_member_that_has_dialed_it(tmp_path):
+    site, urls = Site(tmp_path), sorted(f"https://127.0.0.1:{free_port()}" for _ in range(4))
+    network = real_network(lambda: site.context("peer"))
+    async with site.run("waiting member"):
+        for number, own in enumerate((urls[:2], urls[2:]), 1):
+            with pytest.raises((OSError, PeerRejected)):
+                await network.ask(site.urls["peer"], Hello(number, number, 9, "", tuple(own)))
+        (page,) = await look([site.urls["peer"]], network, timeout_seconds=60)
+    assert page.dialers == tuple(urls)
+
+
+@in_loop
+async def test_unknown_host_names_are_refused_whenever_v3_requires_no_login(tmp_path):
+    install(path := tmp_path / "password", b"secret")
+    world = World(tmp_path, 1, "--data-dir=memory:", "--bcrypt-cost=4")
+    member, results = await world.start(0, f"--initial-root-password-file={path}"), []
+    assert b"user name is empty" in (await world.ask("GET", "/v3/maintenance/slow"))[1]
+    member.server.propose(DisableAuth(), results.append)
+    await until(lambda: results)
+    assert b"unknown host name" in (await world.ask("GET", "/v3/maintenance/slow"))[1]
+    await member.abort()
+
+
+@in_loop
+async def test_discovery_service_with_a_certificate_serves_nobody_without_tls(tmp_path):
+    site = Site(tmp_path)
+    options = read_options([f"--listen={site.urls['client']}", *site.tls_flags("client")[:2]])
+    service = await DiscoveryService.start(options, site.urls["remote"])
+    for context in (site.context("nobody"), None):
+        assert bool(await head_from(site.ports["client"], context)) == bool(context)
+    await service.stop()

@@ -105,8 +105,9 @@ async def test_grpc_proxy_has_certificates_of_its_own(tmp_path: Path) -> None:
             await proxy.stop()
 
 
+@pytest.mark.parametrize("has_own_tls", [False, True])
 async def test_proxy_with_a_named_certificate_refuses_grpc(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, has_own_tls: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     authority = Authority(tmp_path)
     cert, key = authority.issue("root")
@@ -116,11 +117,13 @@ async def test_proxy_with_a_named_certificate_refuses_grpc(
         flags = [*PROXY, f"-data-dir={tmp_path}", f"-initial-cluster=a={peer_url}"]
         flags += [f"-listen-client-urls=http://127.0.0.1:{port}", f"-peer-cert-file={cert}"]
         flags += [f"-peer-key-file={key}", f"-peer-trusted-ca-file={authority.path}"]
+        if has_own_tls:
+            flags += [*tls, f"-listen-client-urls=http://127.0.0.1:{port},https://127.0.0.1:{port}"]
         proxy = await Proxy.start(parse(flags, {}))
         try:
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
             writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
-            assert await reader.read() == b""
+            assert await reader.read(1) == b""
             writer.close()
             ask = request("GET", "/version", headers=["Connection: close"])
             assert (await exchange(port, ask))[0][0] == 200

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.proxy.forwarding import TimeLimits
+from pyetcd.v3.methods import METHODS
 from tests.pyetcd.proxy.proxies import CLOSE, OK, forwarder_of, proxy_of, refused_url
 from tests.support.http import read_responses, request
 from tests.support.upstream import Upstream, answering, breaking_off, exchange, silent
@@ -380,9 +381,29 @@ async def test_readonly_proxy_refuses_all_methods_except_get(tmp_path: Path) -> 
         proxy_of([member.url], tmp_path, readonly=True) as port,
     ):
         assert await exchange(port, request("GET", headers=CLOSE)) == [(200, b"hi")]
-        for method in ("PUT", "POST", "DELETE", "OPTIONS"):
-            assert await exchange(port, request(method, headers=CLOSE)) == [(501, b"")]
+        cases = [("POST", path) for row in METHODS.values() for path in row.method.http_paths]
+        paths = "/", "/v2/keys/a?wait=true", "/v2/auth/enable", "/v2/members", "/v2/keys/metrics"
+        cases += product(("PUT", "POST", "DELETE", "PATCH", "OPTIONS"), paths)
+        for case in cases:
+            assert await exchange(port, request(*case, headers=CLOSE)) == [(501, b"")]
     assert len(member.requests) == 1
+
+
+@pytest.mark.parametrize("status", [200, 307])
+async def test_proxy_follows_no_redirect_and_lends_no_credentials(tmp_path: Path, status) -> None:
+    head = (
+        b"HTTP/1.1 %d OK\r\nSet-Cookie: a=secret\r\nLocation: /other\r\nContent-Length: 0\r\n\r\n"
+    )
+    async with (
+        Upstream(answering(head % status)) as member,
+        # By default, aiohttp ignores cookies from IP addresses.
+        proxy_of([member.url.replace("127.0.0.1", "localhost")], tmp_path) as port,
+    ):
+        # A member ignores the proxy's certificate only if the request is marked as forwarded.
+        for header in ("Authorization: secret", "Connection: x-etcd-proxy, x-forwarded-for"):
+            assert await exchange(port, request("PUT", headers=[header, *CLOSE])) == [(status, b"")]
+    assert [b"secret" in seen for seen in member.requests] == [True, False]
+    assert all(b"\r\nx-etcd-proxy: 1d\r\n" in seen for seen in member.requests)
 
 
 async def test_proxy_lists_its_endpoints(tmp_path: Path) -> None:

@@ -191,3 +191,13 @@ def test_restored_member_connects_to_members_it_did_not_know():
     cluster.run(1)
     assert member.process.core.log.base.index > 3, "no snapshot was restored"
     assert member.server.transport.peer_ids == sorted([cluster.leader.process.server_id, added.id])
+    assert member.server.transport.removed == {other.process.server_id}
+
+
+def test_snapshot_bans_every_removed_member_and_stops_this_one_if_it_is_among_them():
+    server = SimulatedCluster(1).leader.server
+    for removed in ({8, 9}, {server.member_id, 7}):
+        server.cluster.removed |= removed
+        server.on_cluster_replaced()
+        assert server.transport.removed == server.cluster.removed - {server.member_id}
+        assert server.was_removed == (server.member_id in removed)

@@ -1,6 +1,7 @@
 """A member serves clients only when it has what was committed when it started."""
 
 import asyncio
+from functools import partial
 from itertools import permutations
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -296,3 +297,34 @@ async def test_request_passes_only_between_a_confirmed_read_and_the_end(is_patie
         passes = admitted_at < at("end") and not is_overdue
         assert [result is None for result in results] == [passes], events
         assert readiness.opened.is_set() == (at("confirm") < at("end"))
+
+
+@pytest.mark.parametrize("is_restoring", [False, True])
+def test_member_that_cannot_publish_itself_serves_only_if_it_has_its_state(
+    monkeypatch, is_restoring
+):
+    cluster = SimulatedCluster(1, start_seconds=0)
+    server = cluster.running()[0].server
+    server.propose = Mock()
+    cluster.run(1)
+    monkeypatch.setattr(type(server.node.core), "restoring", is_restoring)
+    for call in server.propose.call_args_list:
+        call.args[1](RaftInternal("timed out"))
+    assert server.is_ready != is_restoring
+
+
+@pytest.mark.parametrize("event", ["failure", "stop", "removal"])
+def test_member_serves_no_more_stale_reads_once_its_state_may_be_wrong(event: str):
+    cluster = SimulatedCluster(1)
+    member = cluster.leader
+    server = member.server
+    ends = {
+        "failure": partial(server.fail, OSError()),
+        "stop": server.stop,
+        "removal": server.removal.begin,
+    }
+    ends[event]()
+    cluster.run(0.2)
+    read = stale_read(cluster, member)
+    cluster.run(0.1)
+    assert (server.is_ready, read.messages) == (False, [])

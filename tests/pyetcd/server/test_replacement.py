@@ -66,6 +66,7 @@ def test_running_member_is_not_replaced():
     cluster = auto_cluster()
     leader, other = cluster.leader, cluster.followers[0]
     cluster.block(leader, leader)  # A real transport does not hear its own member.
+    leader.server.transport.active_since = lambda _: None  # One direction of a link is enough.
     for running in (leader, other):
         assert ask(leader, running).startswith("refused: member")
     cluster.run(1)

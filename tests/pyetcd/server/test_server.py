@@ -1,6 +1,7 @@
 """What a member does by itself: it gets a leader soon, publishes itself and writes snapshots."""
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -197,3 +198,15 @@ def test_parts_of_a_large_message_prevent_an_election():
         member.transport.events.on_receiving(leader.server.member_id)
         cluster.run(0.1)
     assert member.node.core.leader == leader.server.member_id
+
+
+def test_leader_never_hands_over_to_a_learner():
+    cluster = SimulatedCluster(1)
+    leader = cluster.leader.server
+    learner = leader.member_changes.add(("http://new:1",), lambda _: None, is_learner=True)
+    cluster.run(3)
+    assert cluster.member(learner.id).server.is_ready
+    leader.node.transfer_leadership = transfer = AsyncMock()
+    with pytest.raises(StopIteration):
+        leader.transfer_leadership().send(None)
+    assert not transfer.called

@@ -9,6 +9,7 @@ from pyetcd.config import parse
 from pyetcd.member.bootstrap import BootstrapError, Identity, Plan, Start, plan
 from pyetcd.server.cluster.membership import Member, Membership
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
+from tests.support.polling import time_limit
 
 pytestmark = pytest.mark.asyncio
 
@@ -193,8 +194,11 @@ async def test_duplicate_id_in_initial_cluster_is_refused() -> None:
     assert line.endswith("; change --initial-cluster")
 
 
-async def test_peer_urls_missing_in_initial_cluster_are_refused() -> None:
-    line = await error_of(f"-name a -initial-cluster {PEERS}")
+@pytest.mark.parametrize("state", ["new", "auto"])
+async def test_peer_urls_missing_in_initial_cluster_are_refused(state: str) -> None:
+    flags = f"-name a -data-dir memory: -initial-cluster {PEERS} -initial-cluster-state {state}"
+    async with time_limit():
+        line = await error_of(flags)
     corrected = PEERS.replace(f"a={A}", "a=http://localhost:2380,a=http://localhost:7001")
     assert line == (
         "--initial-cluster must include a=http://localhost:2380,a=http://localhost:7001 given"

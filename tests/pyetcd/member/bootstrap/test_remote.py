@@ -4,6 +4,7 @@ import asyncio
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from itertools import combinations
 from typing import Any
 
 import pytest
@@ -185,3 +186,13 @@ async def told(said: bytes) -> Answer:
 async def test_http_get_of_an_invalid_response_fails(said: bytes) -> None:
     with pytest.raises(Unreachable):
         await told(said)
+
+
+async def test_lists_of_urls_are_the_same_only_if_all_their_addresses_are() -> None:
+    """A member with the same URLs as this one is replaced."""
+    addresses = {"a": "1.0.0.1", "1.0.0.1": "1.0.0.1", "b": "1.0.0.2", "c": None, "d": None}
+    network = FakeNetwork(hosts=addresses).network()
+    for pair in combinations([("a",), ("c",), *combinations(addresses, 2)], 2):
+        first, second = (sorted(addresses[host] or host for host in hosts) for hosts in pair)
+        urls = (tuple(f"http://{host}:1" for host in hosts) for hosts in pair)
+        assert await same_urls(*urls, network) == (first == second), pair

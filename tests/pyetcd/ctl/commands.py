@@ -6,6 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from pyetcd.ctl.main import run
+from pyetcd.ctl.v3.connection import ClusterClient
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,3 +31,14 @@ class Ctl:
         code = await asyncio.to_thread(run, [*where, *args])
         out, err = self._capture.readouterr()
         return Outcome(code, out, err)
+
+
+def report_last_second_of_leases(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make commands see a remaining TTL of 0, which a lease has just before it expires."""
+    call = ClusterClient.call
+
+    async def report_last_second(cluster, request, kind, **options):
+        response = await call(cluster, request, kind, **options)
+        return kind(TTL=0) if hasattr(response, "grantedTTL") else response
+
+    monkeypatch.setattr(ClusterClient, "call", report_last_second)

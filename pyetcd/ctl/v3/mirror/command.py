@@ -55,6 +55,8 @@ def mirror(
     command resumes where it stopped. Copied keys have no leases; instead, the mirror deletes a copy
     when the original key's lease expires. etcdctl's name for this command, make-mirror, also works.
     """
+    if not endpoints:
+        raise bad_arguments("the destination is empty", "pass the client URLs of its members")
     if no_dest_prefix and dest_prefix:
         raise bad_arguments(
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"

@@ -258,7 +258,9 @@ class Mirror:
         """Raise Failed if the progress key was deleted, or existing keys would be overwritten."""
         if self._has_saved:
             raise failure(f"the mirror has stopped because {text(self._progress_key)} was deleted")
-        found, _ = await self._destination.read(b"")
+        found, following = await self._destination.read(b"")
+        while not found and following is not None:  # The page had only progress keys.
+            found, following = await self._destination.read(following)
         if found and not self._overwrite:
             raise failure(
                 "the destination has other keys; pass --overwrite to replace them, or choose a"

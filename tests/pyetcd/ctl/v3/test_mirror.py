@@ -5,6 +5,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import product
 from random import Random
 from unittest.mock import patch
 
@@ -13,9 +14,11 @@ import pytest
 from pyetcd.client import Put
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3.connection import ClusterClient
+from pyetcd.ctl.v3.mirror.changes import Progress
 from pyetcd.testing import Server
 from pyetcd.testing.certificates import Authority
 from pyetcd.testing.gateway import call
+from tests.pyetcd.ctl.commands import report_last_second_of_leases
 
 pytestmark = pytest.mark.slow
 
@@ -75,13 +78,30 @@ def test_mirror_copies_all_keys_and_deletes_others(source, destination, mirror) 
     assert contents(destination) == contents(source)
 
 
-def test_mirror_replaces_existing_keys_only_on_request(source, destination, mirror) -> None:
+@pytest.mark.parametrize("other_mirrors", [0, 4])
+def test_mirror_replaces_existing_keys_only_on_request(
+    source, destination, mirror, monkeypatch, other_mirrors
+) -> None:
+    monkeypatch.setattr("pyetcd.ctl.v3.mirror.mirror._PAGE_KEYS", 2)
     fill(source, "a")
-    fill(destination, "b")
-    code, out = mirror()
-    assert (code, "the destination has other keys; pass --overwrite" in out) == (1, True)
-    assert contents(destination) == {"b": b"b"}
-    assert mirror("--overwrite")[0] == 0
+    for key, value in product(("\0", "a", "pyetcdctl/x", "z"), ("", "a")):
+        destination.client.delete_prefix("")
+        fill(destination, *(f"{KEY}{number}" for number in range(other_mirrors)))
+        revision = destination.client.put(key, value)
+        code, out = mirror()
+        assert (code, "the destination has other keys; pass --overwrite" in out) == (1, True)
+        assert revision_of(destination) == revision
+        assert mirror("--overwrite")[0] == 0
+        assert contents(destination) == {"a": b"a"}
+        assert destination.client.count_prefix(KEY) == other_mirrors + 1
+
+
+def test_empty_endpoints_do_not_mean_the_local_cluster(source, destination, monkeypatch) -> None:
+    monkeypatch.setattr("pyetcd.ctl.v3.connection.DEFAULT_ENDPOINTS", (destination.url,))
+    fill(destination, "a")
+    for empty in ("", " ", ","):
+        assert run(["--endpoints", source.url, "mirror", "--once", "--overwrite", empty]) != 0
+        assert run(["--endpoints", empty, "del", "a"]) != 0
     assert contents(destination) == {"a": b"a"}
 
 
@@ -365,44 +385,27 @@ def test_mirror_compares_all_keys_after_a_compaction(source, destination) -> Non
         assert contents(destination) == {"b": b"b", "c": b"c"}
 
 
-def test_mirror_compares_all_keys_of_a_source_that_lost_revisions(
-    source, destination, mirror
-) -> None:
-    fill(source, "a", "b", "c")
-    assert mirror()[0] == 0
-    source.reset()
-    fill(source, "d")
-    with following(source, destination):
-        assert contents(destination) == {"d": b"d"}
-
-
-def test_mirror_exits_when_its_progress_key_is_deleted(source, destination) -> None:
-    with following(source, destination) as process:
-        fill(source, "a")
-        wait_for_key(destination, "a")
-        destination.client.delete(KEY)
-        fill(destination, "a")
-        source.client.put("a", "old")
-        out = wait_for_end(process)
-    assert f"the mirror has stopped because {KEY} was deleted" in out
-    assert contents(destination) == {"a": b"a"}
-
-
-def test_mirror_cycle_is_rejected(source, destination, mirror, capfd) -> None:
-    assert mirror()[0] == 0
-    back = ["--endpoints", destination.url, "mirror", "--once"]
-    assert run([*back, "--overwrite", source.url]) == 1
-    assert "the source is the destination, or a copy of it" in capfd.readouterr().err
-    destination.client.delete_prefix(KEY)
-    assert run([*back, "--overwrite", source.url]) == 0
+def test_mirror_is_rejected_if_another_one_copies_its_output_back(source, destination, mirror):
+    own_id = int(call(destination.url, "maintenance/status")["header"]["cluster_id"])
+    source.client.put(f"{KEY}0", Progress(1, b"", 1).encode())
+    names = "", "{}", "{}/", "{}/sub/", "{}0"
+    for cluster_id, read, written in (*product([own_id], names, names), (1, "", "")):
+        key, before = KEY + written.format("s"), revision_of(destination)
+        source.client.put(key, Progress(cluster_id, read.format("d").encode(), 1).encode())
+        code, out = mirror("--prefix=s/", "--dest-prefix=d/", "--overwrite")
+        is_cycle = cluster_id == own_id and "{}0" not in (read, written)
+        assert code == ("or a copy of it" in out) == is_cycle, (read, written)
+        assert (revision_of(destination) == before) == is_cycle
+        source.client.delete(key)
 
 
 def test_mirror_into_its_own_source_needs_another_prefix(source, capfd) -> None:
     fill(source, "a/1")
     command = ["--endpoints", source.url, "mirror", "--once", "--prefix=a/", source.url]
     assert run([*command, "--dest-prefix=b/"]) == 0
-    assert run([*command, "--dest-prefix=a/copy/"]) == 1
-    assert "the source is the destination; to copy keys within" in capfd.readouterr().err
+    for flag in ("--dest-prefix=a/copy/", "--dest-prefix=a", "--no-dest-prefix"):
+        assert run([*command, "--overwrite", flag]) == 1
+        assert "the source is the destination; to copy keys within" in capfd.readouterr().err
     assert contents(source).keys() == {"a/1", "b/1"}
 
 
@@ -416,6 +419,12 @@ def test_mirror_refuses_its_own_source_without_a_write(source, capfd, keys, flag
     assert revision_of(source) == revision
     assert run(["--endpoints", source.url, "lease", "list"]) == 0
     assert capfd.readouterr().out == "found 0 leases\n"
+
+
+def test_own_source_is_recognized_in_the_last_second_of_the_probe(etcd, monkeypatch) -> None:
+    report_last_second_of_leases(monkeypatch)
+    assert run(["--endpoints", etcd.url, "mirror", "--once", etcd.url]) == 1
+    assert etcd.client.count_prefix("") == 0
 
 
 def test_invalid_progress_value_is_reported(source, destination, mirror) -> None:

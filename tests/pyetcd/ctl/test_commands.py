@@ -1,11 +1,14 @@
 """The requests, output and exit code of each command, with prepared answers."""
 
+import re
 import time
+from itertools import compress, product
 from pathlib import Path
 
 import pytest
 import pytest_asyncio
 
+from pyetcd.client.v2 import Client
 from tests.pyetcd.client.v2.fake_member import FakeMember, event, member
 from tests.pyetcd.ctl.commands import Ctl
 
@@ -31,22 +34,33 @@ async def test_set_sends_its_flags_and_prints_the_value(server: FakeMember, ctl:
 
 
 @pytest.mark.slow
-async def test_write_has_its_conditions_and_is_recursive_only_on_request(server, ctl: Ctl) -> None:
-    for line, query in {
-        "rm k": "",
-        "rm k --dir": "dir=true",
-        "rmdir k": "dir=true",
-        "rm k --with-value x": "prevValue=x",
-        "rm k --with-index 7 --with-value x": "prevIndex=7&prevValue=x",
-        "rm k --with-index 7 --recursive": "prevIndex=7&recursive=true",
-        "mk k v --ttl 5": "prevExist=false",
-        "update k v --ttl 5": "prevExist=true",
-        "mkdir k": "dir=true&prevExist=false",
-        "updatedir k": "dir=true&prevExist=true",
-    }.items():
-        server.tell(event())
-        assert (await ctl(*line.split())).code == 0
-        assert server.targets[-1].partition("?")[2] == query, line
+async def test_request_has_exactly_the_conditions_and_the_ttl_of_its_flags(
+    server, ctl: Ctl
+) -> None:
+    ttl, quorum = {"--ttl=1": "ttl=1"}, {"--quorum": "quorum=true"}
+    conditions = {"--with-value=x": "prevValue=x", "--with-index=7": "prevIndex=7"}
+    swaps = {flag.replace("--", "--swap-"): field for flag, field in conditions.items()}
+    for line, always, flags in (
+        ("get k", "GET", quorum),
+        ("ls k", "GET", quorum),
+        ("rm k", "DELETE", conditions | {"--dir": "dir=true", "--recursive": "recursive=true"}),
+        ("rmdir k", "DELETE dir=true", {}),
+        ("set k v", "PUT value=v", swaps | ttl),
+        ("mk k v", "PUT value=v prevExist=false", ttl),
+        ("mk k v --in-order", "POST value=v", ttl),
+        ("update k v", "PUT value=v prevExist=true", ttl),
+        ("mkdir k", "PUT dir=true prevExist=false", ttl),
+        ("setdir k", "PUT dir=true", ttl),
+        ("updatedir k", "PUT dir=true prevExist=true", ttl),
+    ):
+        for choice in product((False, True), repeat=len(flags)):
+            chosen = [*compress(flags, choice)]
+            server.asked.clear()
+            server.tell(event())
+            assert (await ctl(*line.split(), *chosen)).code == 0
+            sent = {*re.split("[ ?&]", f"{server.targets[0]} {server.asked[0].body}")}
+            sent -= {"", "quorum=false", "recursive=false", "sorted=false"}
+            assert sent == {"/v2/keys/k", *always.split(), *map(flags.get, chosen)}, line
 
 
 @pytest.mark.parametrize("command", ["get", "set", "mk", "update", "rm", "rmdir", "mkdir", "watch"])
@@ -201,18 +215,19 @@ async def test_member_add_prints_the_environment_of_the_member(
 
 
 async def test_member_remove_by_name_prints_the_id_to_use(server: FakeMember, ctl: Ctl) -> None:
-    server.tell({"members": [member("a")]})
+    server.tell({"members": [member("b", name="other"), member("a")]})
     outcome = await ctl("member", "remove", "infra0")
-    assert outcome.code == 1
+    assert (outcome.code, server.targets) == (1, ["GET /v2/members"])
     assert "pyetcdctl member remove a" in outcome.err
     assert "Couldn't find a member in the cluster with an ID of infra0." in outcome.err
 
 
 async def test_member_remove_and_update_print_their_result(server: FakeMember, ctl: Ctl) -> None:
-    server.tell({"members": [member("a")]})
+    server.tell({"members": [member("ab"), member("a"), member("c", name="a")]})
     server.tell(status=204)
     server.tell(status=204)
     assert (await ctl("member", "remove", "a")).out == "Removed member a from cluster\n"
+    assert server.targets[-1] == "DELETE /v2/members/a"
     outcome = await ctl("member", "update", "a", "http://h:2,http://h:1")
     assert outcome.out == "Updated member with ID a in cluster\n"
     assert server.asked[-1].body == '{"peerURLs":["http://h:1","http://h:2"]}'
@@ -384,7 +399,9 @@ async def test_user_add_keeps_an_existing_user(server: FakeMember, ctl: Ctl) -> 
     server.tell({"message": "no such user"}, status=404)
     server.tell({"user": "u"}, status=201)
     server.tell({"user": "u"})
-    assert (await ctl("user", "add", "u:hush")).out == "User u created\n"
+    assert (await ctl("user", "add", "u:hu:sh")).out == "User u created\n"
+    assert server.targets == ["GET /v2/auth/users/u", "PUT /v2/auth/users/u"]
+    assert '"password":"hu:sh"' in server.asked[1].body
     again = await ctl("user", "add", "u:other")
     assert (again.code, again.err) == (1, "User u already exists\n")
     assert len(server.asked) == 3
@@ -415,3 +432,52 @@ async def test_role_add_keeps_an_existing_role(server: FakeMember, ctl: Ctl) -> 
     assert (await ctl("role", "add", "r")).out == "Role r created\n"
     again = await ctl("role", "add", "r")
     assert (again.code, again.err) == (1, "Role r already exists\n")
+
+
+@pytest.mark.slow
+async def test_role_gains_and_loses_exactly_the_given_access(etcd, capsys) -> None:
+    ctl = Ctl(capsys, etcd.url)
+    async with Client([etcd.url]) as client:
+        for verb, path, *choice in product(("grant", "revoke"), ("/a", "/*"), *[(0, 1)] * 3):
+            await client.auth.add_role("r")
+            if verb == "revoke":
+                await client.auth.grant_role("r", read=[path], write=[path])
+            flags = [*compress(("--read", "--write", "--readwrite"), choice)]
+            assert (await ctl("role", verb, "r", "--path", path, *flags)).code == (len(flags) != 1)
+            role = await client.auth.role("r")
+            for access, paths in (("read", role.read), ("write", role.write)):
+                is_changed = len(flags) == 1 and access in flags[0]
+                assert [*paths] == [path] * (is_changed == (verb == "grant")), (verb, flags)
+            await ctl("role", "remove", "r")
+            assert "r" not in await client.auth.roles()
+
+
+@pytest.mark.slow
+async def test_user_gains_and_loses_all_the_given_roles_or_none(etcd, capsys) -> None:
+    ctl = Ctl(capsys, etcd.url)
+    for line in ("user add u:p", "role add a", "role add b", "role add c"):
+        await ctl(*line.split())
+    async with Client([etcd.url]) as client:
+        for verb, roles, left in (
+            ("grant", "ax", ""),
+            ("grant", "abc", "abc"),
+            ("revoke", "ac", "b"),
+        ):
+            await ctl("user", verb, "u", *(f"--roles={role}" for role in roles))
+            assert [*(await client.auth.user("u")).roles] == [*left]
+        await ctl("user", "remove", "u")
+        assert not await client.auth.users()
+
+
+async def test_refused_change_of_access_or_membership_fails(server: FakeMember, ctl: Ctl) -> None:
+    for line, responses in (
+        ("user revoke u --roles=r", []),
+        ("role revoke r --read --path=/", []),
+        ("member remove a", []),
+        ("member remove a", [{"members": [member("a")]}]),
+    ):
+        for response in responses:
+            server.tell(response)
+        server.tell({"message": "Insufficient credentials"}, status=401)
+        outcome = await ctl(*line.split())
+        assert (outcome.code, outcome.out) == (1, ""), line

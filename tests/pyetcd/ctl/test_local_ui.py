@@ -99,7 +99,13 @@ class Page:
         return fields.get("user") or fields["message"]
 
 
-async def test_only_own_pages_with_the_secret_reach_a_member():
+async def test_only_own_pages_with_the_secret_reach_a_member(monkeypatch):
+    def record(*address):
+        bound.append(address)
+        return bind(*address)
+
+    bound = []
+    monkeypatch.setattr("pyetcd.ctl.local_ui.server.bind", record)
     async with AsyncExitStack() as running:
         member = await FakeMember().start(running)
         page = await Page().open(running, member.url)
@@ -112,12 +118,19 @@ async def test_only_own_pages_with_the_secret_reach_a_member():
             (put.replace(page.base, f"{page.base}0"), {}, 403),
             (put, {"Host": "localhost.example", "Origin": "http://localhost.example"}, 421),
             (put, {"Origin": "http://127.0.0.1:1"}, 403),
-            (put, {"Origin": "null"}, 403),
+            *(
+                (put, {"Origin": origin}, 403)
+                for origin in ("null", f"{page.origin}0", "http://127.0.0.1")
+            ),
+            *((put, {"Host": host}, 421) for host in ("a.localhost", "127a0.0.1", "0.0.0.0")),
+            *((f"{page.origin}/{'0' * 32}{path}", {}, 403) for path in ("/", "/ui", "/ui/live")),
         ):
             for method in ("GET", "POST", "OPTIONS"):
                 status, _, text = await page.send(method, url, **headers)
                 assert (status, page.base[-32:] in text) == (expected, False)
         assert not member.requests
+        assert re.fullmatch(r"http://127.0.0.1:\d+/[0-9a-f]{32}", page.base)
+        assert bound == [("127.0.0.1", 0)]
         assert (await page.send("POST", put, Origin=page.origin))[0] == 200
         # An SSH tunnel has another port.
         assert (await page.send("POST", put, Host="localhost:8", Origin="http://localhost:8"))[
@@ -140,6 +153,7 @@ async def test_neither_secret_nor_cookies_nor_proxy_headers_are_passed_on():
         assert {*dict(request.headers)} == {b"host", b"content-type", b"content-length"}
         assert "Access-Control-Allow-Origin" not in headers
         assert headers["Cache-Control"] == "no-store"
+        assert "sandbox" in headers["Content-Security-Policy"]
         _, headers, _ = await page.send("GET", f"{page.base}/ui/")
         assert headers["Referrer-Policy"] == "no-referrer"
         assert "connect-src 'self';" in headers["Content-Security-Policy"]
@@ -150,6 +164,7 @@ async def test_only_confirmed_members_of_the_cluster_get_requests():
     async with AsyncExitStack() as running:
         given, other, foreign = [await FakeMember().start(running) for _ in range(3)]
         given.cluster = other.cluster = {given.url: 1, other.url: 2, foreign.url: 3}
+        foreign.cluster = {foreign.url: 1, given.url: 3}
         other.can_edit = b"false"
         page = await Page().open(running, given.url)
 

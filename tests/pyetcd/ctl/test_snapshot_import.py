@@ -26,7 +26,7 @@ def directory(**children: Any) -> Any:
 
 STORE = {
     "Root": directory(
-        b=key("2"),
+        b={"Value": "2"},
         a=directory(c=key("", "2030-01-01T00:10:00Z")),
         _hidden=directory(d=key("4"), _e=key("5")),
         old=key("6", "2020-01-01T00:00:00Z"),
@@ -40,10 +40,10 @@ def plain(store: Any) -> bytes:
     return json.dumps(store).encode()
 
 
-def wrapped(store: Any) -> bytes:
+def wrapped(store: Any, stray: str = "") -> bytes:
     """Return a file as etcd 0.4 wrote it."""
     state = base64.b64encode(plain(store)).decode()
-    body = json.dumps({"state": state, "lastIndex": 12}).encode()
+    body = json.dumps({"state": stray + state, "lastIndex": 12}).encode()
     return b"%08x\n" % zlib.crc32(body) + body
 
 
@@ -54,6 +54,12 @@ def test_snapshot_in_either_form_is_read(form: Any) -> None:
         Copy("/b", "2", 0),
         Copy("/old", "6", -315619200),
     ]
+
+
+@pytest.mark.parametrize("start", [b'{ "Root":\n', b'{"Root":\n '])
+def test_key_that_expires_right_now_does_not_become_permanent(start: bytes) -> None:
+    data = start + plain(directory(a=key("", NOW.isoformat()))) + b"}"
+    assert list(read_snapshot(data, (), NOW)) == [Copy("/a", "", -1)]
 
 
 def test_hidden_directory_is_read_on_request() -> None:
@@ -70,6 +76,8 @@ def test_hidden_directory_is_read_on_request() -> None:
         b"{}",
         b"00000000\n{}",
         wrapped(STORE)[:-1] + b" ",
+        wrapped(STORE).replace(b": 12}", b": 13}"),
+        wrapped(STORE, stray="!"),
         plain({"Root": directory(a={"Value": 1, "Children": None})}),
         plain({"Root": directory(a=key("1", "soon"))}),
         plain({"Root": {"Children": [1]}}),

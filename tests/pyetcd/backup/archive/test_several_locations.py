@@ -8,6 +8,7 @@ import shutil
 from itertools import permutations
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -160,6 +161,25 @@ def test_status_reports_a_damaged_change_file_and_whether_a_restore_needs_it(
     status = ctl("snapshot", "status", "current")
     assert (status.status, file.name in status.err) == (1, True)
     assert ("a restore would fail" in status.err) == is_needed
+
+
+@pytest.mark.usefixtures("times")
+def test_single_file_is_restored_beyond_all_that_its_directory_shows() -> None:
+    def restored(source: object) -> tuple[int, int]:
+        assert restore(source, "--bump-revision=1", "--mark-compacted")[0].status == 0
+        _, v2, v3 = read(Path("new"))
+        return v2.store.index, v3.store.revision
+
+    latest, oldest = restored("current"), restored(min(Path("current").glob("*.db")))
+    assert (oldest[0] >= latest[0], oldest[1] >= latest[1]) == (True, True)
+    assert "user 'ann' was added" in restore(newest("current"))[0].err
+
+
+@pytest.mark.usefixtures("times")
+def test_unreadable_location_is_not_taken_for_an_empty_one(monkeypatch) -> None:
+    monkeypatch.setattr(archive, "list_locations", Mock(side_effect=OSError(5, "disk error")))
+    outcome, keys = restore("current")
+    assert (keys, "disk error" in outcome.err, "omit it" in outcome.err) == (set(), True, False)
 
 
 def test_restore_prints_the_changes_to_users_that_it_undoes(times: dict[str, int]) -> None:

@@ -50,7 +50,19 @@ def test_check_leaves_unrelated_keys_alone(
     assert f"has keys. Delete with 'pyetcdctl del --prefix {PREFIXES[command]}' first" in (
         capsys.readouterr().err
     )
+    assert run(["--endpoints", server.url, "check", command, f"--prefix={key}"]) == 3
     assert server.client.get(key) is not None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flag", ["--load=s", "--auto-defrag", "--auto-compact"])
+def test_check_deletes_only_its_prefix_and_compacts_only_on_request(server: Server, flag: str):
+    keys = ["/etcdctl-check-datascale/a", "p", "p.", "p0"]
+    first, *_ = [server.client.put(key, "") for key in keys]
+    assert run(["--endpoints", server.url, "check", "datascale", "--prefix=p/", flag]) == 0
+    assert [kv.key for kv in server.client.get_prefix("").kvs] == keys
+    is_compacted = run(["--endpoints", server.url, "get", "p", f"--rev={first}"]) != 0
+    assert is_compacted == (flag == "--auto-compact")
 
 
 def test_check_with_unknown_load_lists_the_valid_loads(capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,5 +1,6 @@
 """Commands that read before they write never lose what another client writes in between."""
 
+import shlex
 from itertools import combinations, count, product
 from pathlib import Path
 
@@ -84,6 +85,31 @@ def test_write_survives_at_any_point_of_a_copy_in_batches(etcd, monkeypatch, com
         assert status == 0 or key != "unrelated"
 
 
+@pytest.mark.parametrize("guarded", [0, 2])
+@pytest.mark.parametrize("name", "124")
+def test_move_in_batches_never_silently_restores_a_deleted_key(etcd, monkeypatch, name, guarded):
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 2)
+    monkeypatch.setattr(copies, "_MAX_GUARDED_KEYS", guarded)
+    etcd.client.txn([], [Put(f"a/{each}", OLD) for each in "1234"])
+    assert run_with_write(etcd, "mv --overwrite --prefix a/ b/", 1, f"a/{name}", None) == 1
+    assert (etcd.client.get(f"b/{name}") is None) == bool(guarded)
+
+
+@pytest.mark.parametrize("command", ["mv", "cp"])
+def test_undo_of_batches_keeps_a_write_at_any_point(etcd, monkeypatch, capsys, command):
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 1)
+    for position in count(1):
+        etcd.client.delete_prefix("")
+        etcd.client.txn([], [Put(f"a/{name}", OLD) for name in "13"])
+        status = run_with_write(etcd, f"{command} --prefix a/ b/", position, "b/3", NEW)
+        if status is None:
+            break
+        if undo := capsys.readouterr().err.partition("to undo this: pyetcdctl ")[2]:
+            run(shlex.split(undo.splitlines()[0]))
+        values = {kv.key: kv.value for kv in etcd.client.get_prefix("").kvs}
+        assert values == {"a/1": OLD, "a/3": OLD, "b/3": NEW}, position
+
+
 def test_write_survives_at_any_point_of_an_undelete(etcd):
     for position in count():
         write_all(etcd.client, "k", OLD, None)
@@ -91,6 +117,14 @@ def test_write_survives_at_any_point_of_an_undelete(etcd):
             assert (position > 1, etcd.client.get_value("k")) == (True, OLD)
             break
         assert etcd.client.get_value("k") == NEW, position
+
+
+def test_import_recreates_a_key_that_is_deleted_meanwhile_unless_it_had_a_lease(etcd, tmp_path):
+    (file := tmp_path / "keys.yaml").write_text("k: new")
+    for ttl, expected in ((None, (0, 1)), (600, (1, 0))):
+        etcd.client.put("k", OLD, ttl_seconds=ttl)
+        status = run_with_write(etcd, f"import {file}", 1, "k", None)
+        assert (status, etcd.client.count_prefix("k")) == expected
 
 
 def test_preview_shows_sources_and_targets_at_the_same_revision(etcd, capsys):

@@ -29,8 +29,7 @@ async def test_mirror_sends_no_source_credentials_to_the_destination(
         server.always("POST", f"/v3/{method}", header)
     async with FakeMember() as other:
         other.tell(LOGIN_NEEDED, status=400)
-        await ctl(credentials, "mirror", "--once", other.url)
-        assert other.asked
+        assert "check --dest-user" in (await ctl(credentials, "mirror", "--once", other.url)).err
         assert not has_secret(other)
 
 
@@ -84,7 +83,8 @@ async def test_password_does_not_follow_a_redirect_to_another_server(
 
 @pytest.mark.parametrize("credentials", CREDENTIALS)
 @pytest.mark.parametrize(
-    ("members", "is_trusted"), [([{"id": 7}], True), (b"404 from etcd", True), ([{"id": 8}], False)]
+    ("members", "is_trusted"),
+    [([{"id": 8}, {"id": 7}], True), ([], True), (b"404 from etcd", True), ([{"id": 8}], False)],
 )
 async def test_advertised_url_gets_credentials_unless_another_cluster_responds(
     server: FakeMember, ctl: Ctl, credentials: str, members: object, is_trusted: bool

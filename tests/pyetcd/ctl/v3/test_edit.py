@@ -9,8 +9,9 @@ import pytest
 
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3.formats import format_of, on_one_line, problem, with_line_breaks
-from pyetcd.ctl.v3.merge import merge
+from pyetcd.ctl.v3.merge import MARKS, merge
 from pyetcd.testing import Server, gateway
+from tests.pyetcd.merges import CASES, check_merge
 from tests.pyetcd.other_writes import write_all
 
 
@@ -211,6 +212,21 @@ def test_merge_keeps_both_changes(mine: str, theirs: str, merged: str) -> None:
     text, is_clean = merge(base, mine, theirs)
     assert text.replace(" ", "").split() == merged.split()
     assert is_clean == ("<" not in merged)
+
+
+@pytest.mark.slow
+def test_no_merge_joins_two_lines() -> None:
+    for base, mine, theirs in CASES[::7]:
+        for sides in ((mine.rstrip(), theirs), (mine, theirs.rstrip())):
+            assert {*merge(base, *sides)[0].splitlines()} <= {*(mine + theirs).split(), *MARKS}
+
+
+@pytest.mark.slow
+def test_no_merge_loses_a_new_line_of_either_side() -> None:
+    for base, mine, theirs in CASES:
+        text, is_clean = merge(base, mine, theirs)
+        check_merge(base, mine, theirs, text, is_clean)
+        assert {*theirs.split()} - {*base.split()} <= {*text.split()}
 
 
 @pytest.mark.parametrize(

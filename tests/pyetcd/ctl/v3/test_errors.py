@@ -5,9 +5,13 @@ import io
 import os
 import subprocess
 import sys
+from itertools import product
+from types import SimpleNamespace
 
 import pytest
 
+from pyetcd.client.errors import Attempt, Unavailable
+from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.protocol.v3_errors import NO_LEADER, NOT_SENT, TIMED_OUT
 from pyetcd.testing import Server
 from tests.pyetcd.client.v2.fake_member import FakeMember
@@ -35,6 +39,24 @@ async def test_write_is_not_repeated_if_a_proxy_reports_a_refused_connection(
     server.tell(b"dial tcp 127.0.0.1:2379: connect: connection refused", status=502)
     assert "the write may have been applied" in (await ctl("put", "a", "1")).err
     assert server.targets == ["POST /v3/kv/put"]
+
+
+async def test_only_refused_connections_are_retried_and_only_until_the_dial_timeout(
+    ctl: Ctl, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(*_, **__):
+        sent.append(len(pauses))
+        assert len(sent) < 9
+        raise Unavailable(tuple(Attempt("m", text) for text in reasons), maybe_done=maybe_done)
+
+    sent, pauses = [], []
+    clock = SimpleNamespace(monotonic=lambda: 100 + len(pauses), sleep=pauses.append)
+    monkeypatch.setattr("pyetcd.ctl.v3.connection.time", clock)
+    monkeypatch.setattr(GatewayClient, "call", fail)
+    for *reasons, maybe_done in product(*[("connection refused", "reset")] * 2, (False, True)):
+        del sent[:], pauses[:]
+        assert (await ctl("--dial-timeout=2s", "put", "a", "1")).code == 1
+        assert sent == ([0] if maybe_done or "reset" in reasons else [0, 1, 2])
 
 
 @pytest.mark.parametrize(

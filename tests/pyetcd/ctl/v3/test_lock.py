@@ -8,14 +8,12 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
 from pyetcd.ctl.main import run
-from pyetcd.ctl.v3 import supervision, watchdog
 from pyetcd.testing import Server
 from scripts.harness.processes import wait_for
 
@@ -96,8 +94,8 @@ def test_program_and_its_children_are_terminated_on_loss(etcd: Server, script, o
 def test_program_is_gone_before_the_next_holder_starts(etcd: Server, tmp_path, fault: str):
     link, beats = etcd.link(), tmp_path / "beats"
     script = f"trap 'echo stopping' TERM; echo ready; while :; do echo >>{beats}; sleep 0.05; done"
-    # A busy machine can delay the watchdog by more than its margin. The next test checks the exact
-    # times on a simulated clock.
+    # A busy machine can delay the watchdog by more than its margin. test_supervision.py and
+    # test_watchdog.py check the exact times on a simulated clock.
     setup = "from pyetcd.ctl.v3 import supervision; supervision._MARGIN_SECONDS *= 10"
     with job(link.url, script, "--ttl=4", setup=setup) as lock:
         if fault == "partition":
@@ -114,35 +112,9 @@ def test_program_is_gone_before_the_next_holder_starts(etcd: Server, tmp_path, f
     assert b"job was lost" in stderr
 
 
-@pytest.mark.parametrize(("ttl", "grace"), [(4, 1), (60, 2)])
-def test_sigkill_is_sent_just_before_the_lease_expires(monkeypatch, ttl: int, grace: int):
-    now, first_sent = 0.0, {}
-
-    def sleep(seconds: float) -> None:
-        nonlocal now
-        now += seconds
-
-    def wait_in_vain(*arguments) -> tuple[list, list, list]:
-        sleep(arguments[-1])
-        return [], [], []
-
-    def send(_: watchdog.Job, number: int) -> bool:
-        first_sent.setdefault(number, now)
-        return True
-
-    monkeypatch.setattr(watchdog, "time", SimpleNamespace(monotonic=lambda: now, sleep=sleep))
-    monkeypatch.setattr(watchdog, "select", SimpleNamespace(select=wait_in_vain))
-    monkeypatch.setattr(watchdog, "open", lambda *_, **__: nullcontext(), raising=False)
-    monkeypatch.setattr(watchdog.Job, "_signal", send)
-    lease = SimpleNamespace(ttl_seconds=ttl, _renewal=SimpleNamespace(expires_at=ttl))
-    assert watchdog.main("NAME=VALUE", *supervision._times_to_stop(lease)) == watchdog.TERMINATED
-    assert first_sent[signal.SIGKILL] == pytest.approx(ttl - 0.1)
-    assert first_sent[signal.SIGTERM] == pytest.approx(ttl - 0.1 - grace)
-
-
 def test_program_is_terminated_when_the_command_is_killed(etcd: Server):
     with job(etcd.url, "setsid -f sleep 100; echo ready; sleep 100; echo next") as lock:
-        lock.kill()
+        os.killpg(lock.pid, signal.SIGKILL)
         assert lock.communicate(timeout=WAIT_SECONDS) == (b"", b"")
 
 
@@ -179,35 +151,6 @@ def test_outage_that_the_lock_survives_is_not_reported(etcd: Server, tmp_path):
         (tmp_path / "end").touch()
         assert lock.communicate(timeout=WAIT_SECONDS) == (b"", b"")
     assert lock.returncode == 0
-
-
-def test_kill_on_loss_needs_a_program_that_exists(etcd: Server, capsys):
-    command = ["--endpoints", etcd.url, "lock", "--kill-on-loss", "job"]
-    assert run(command) == 128
-    assert "requires a program" in capsys.readouterr().err
-    assert run([*command, "--", "nosuch"]) == 1
-    assert "not found in $PATH" in capsys.readouterr().err
-    assert etcd.client.leader("job") is None
-
-
-def test_wait_gives_up_on_a_taken_lock_and_tells_that_from_an_outage(etcd: Server, capfd):
-    link = etcd.link()
-
-    def lock(wait: str) -> tuple[int, str, str]:
-        return run(
-            [f"--endpoints={link.url}", "lock", wait, "job", "echo", "ran"]
-        ), *capfd.readouterr()
-
-    with etcd.client.lock("job"):
-        for wait, seconds in (("--wait=0s", "0"), ("--wait=50ms", "0.05")):
-            code, stdout, stderr = lock(wait)
-            assert (code, stdout) == (75, "")
-            assert f"within {seconds} s; the value of the oldest key below job/" in stderr
-    assert lock("--wait=0s") == (0, "ran\n", "")
-    link.cut()
-    code, stdout, stderr = lock("--wait=1s")
-    assert (code, stdout) == (1, "")
-    assert "no member responded in time" in stderr
 
 
 def test_cron_recipe_of_the_manual_runs_the_job_once_per_day(etcd: Server, tmp_path):

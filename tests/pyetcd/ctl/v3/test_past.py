@@ -142,6 +142,15 @@ def test_undo_of_a_move_keeps_a_value_that_it_cannot_move_back(etcd: Server, ctl
     assert etcd.client.get_value("database/url") == etcd.client.get_value("db/user") == b"prod"
 
 
+def test_revert_fails_if_any_renamed_key_has_to_keep_its_new_name(etcd: Server, ctl: Ctl) -> None:
+    before = etcd.client.put("f/old", "value")
+    ctl("mv", "f/old", "f/renamed")
+    for key in ("f/a", "f/old"):
+        etcd.client.put(key, "", ttl_seconds=600)
+    assert ctl("revert", "--prefix", "f/", "--to", str(before))[0] == 1
+    assert etcd.client.get_value("f/renamed") == b"value"
+
+
 def test_revert_to_a_time_succeeds_although_it_skips_leased_keys(etcd, ctl: Ctl) -> None:
     before = etcd.client.put("f/a", "")
     etcd.client.put("f/worker", "", ttl_seconds=60)
@@ -199,6 +208,24 @@ def test_undo_command_has_the_endpoints_but_no_password(endpoints: str, shown: s
     settings = Settings(endpoints=endpoints, user="ann:secret", cert="ann@a.pem")
     command = undo_command("a", [7], is_prefix=False, settings=settings)
     assert command.endswith(f" --endpoints={shown} --cert=ann@a.pem --user=ann")
+
+
+@pytest.mark.parametrize("variable", ["same", "other"])
+def test_undo_command_reaches_the_same_cluster_in_the_same_environment(monkeypatch, variable):
+    for name in (
+        "endpoints",
+        "discovery_srv",
+        "discovery_srv_name",
+        "cacert",
+        "cert",
+        "key",
+        "user",
+    ):
+        monkeypatch.setenv(f"ETCDCTL_{name.upper()}", variable)
+        settings = Settings(password="secret", auth_jwt_token="secret", **{name: "same"})
+        flag = "" if variable == "same" else f" --{name.replace('_', '-')}=same"
+        command = undo_command("a", [7], is_prefix=False, settings=settings)
+        assert command == f"pyetcdctl revert a --to 6 --only 7{flag}"
 
 
 @pytest.mark.parametrize("only", ["", "x", "9-7", "7,", "0", "2-999999999999", "3"])

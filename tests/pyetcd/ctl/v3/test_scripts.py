@@ -6,14 +6,10 @@ import shlex
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
 from urllib.request import Request, urlopen
 
 import pytest
 
-from pyetcd.client.errors import Refused
-from pyetcd.client.v3.gateway import GatewayClient
-from pyetcd.client.v3.lease import Lease
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
 
@@ -101,32 +97,6 @@ def test_interactive_watch_reports_progress_after_all_events(etcd: Server) -> No
     assert printed == [b"PUT\n", b"k\n", b"v\n", b"progress notify: %d\n" % revision]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", ["TERM", "HUP"])
-def test_lock_is_held_until_its_program_exits(etcd: Server, tmp_path: Path, name: str) -> None:
-    program = f"kill -{name} $PPID; sleep 0.5; touch {tmp_path}/end"
-    ctl = [sys.executable, "-m", "pyetcd.ctl", "--endpoints", etcd.url]
-    subprocess.run([*ctl, "lock", "l", "--", "sh", "-c", program], check=True)
-    assert (tmp_path / "end").exists()
-
-
-@pytest.mark.slow
-def test_program_that_has_lost_its_lock_is_reported(etcd: Server, tmp_path: Path) -> None:
-    program = f"echo began; until test -e {tmp_path}/end; do sleep 0.02; done"
-    ctl = [sys.executable, "-m", "pyetcd.ctl", "--endpoints", etcd.url]
-    command = [*ctl, "lock", "--ttl=5", "l", "--", "sh", "-c", program]
-    pipe = subprocess.PIPE
-    with subprocess.Popen(command, stdout=pipe, stderr=pipe) as lock:
-        assert lock.stdout
-        assert lock.stderr
-        lock.stdout.readline()
-        etcd.client.delete_prefix("l/")
-        assert b"the lock is lost, but the program still runs" in lock.stderr.readline()
-        (tmp_path / "end").touch()
-        assert b"its key was deleted" in lock.stderr.readline()
-    assert lock.returncode == 1
-
-
 def test_lock_that_was_deleted_while_its_program_ran_is_reported(
     etcd: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -149,37 +119,6 @@ def test_lock_reports_the_signal_that_killed_its_program(
     error = capsys.readouterr().err
     assert "using 60 seconds" in error
     assert "Error: signal: killed" in error
-
-
-@pytest.mark.parametrize(
-    ("command", "code"),
-    [("lock job true", 1), ("elect job me", 1), ("lock job -- sh -c 'exit 3'", 3)],
-)
-def test_lock_that_is_not_released_is_reported_unless_its_program_has_failed(
-    etcd: Server,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-    command: str,
-    code: int,
-) -> None:
-    def refuse(request: Any) -> None:
-        if "LeaseRevoke" in str(request) or "request_delete_range" in str(request):
-            raise Refused(403, "etcdserver: permission denied")
-
-    call = GatewayClient.call
-
-    async def filtered(self: GatewayClient, request: Any, kind: Any, **options: Any) -> Any:
-        refuse(request)
-        return await call(self, request, kind, **options)
-
-    async def end(lease: Lease) -> None:
-        """End the leadership, as after Ctrl-C."""
-
-    monkeypatch.setattr(GatewayClient, "call", filtered)
-    monkeypatch.setattr("pyetcd.ctl.v3.lock._wait_for_signal", end)
-    assert run(["--endpoints", etcd.url, *shlex.split(command)]) == code
-    is_reported = "job was not released; it expires within 60 s" in capsys.readouterr().err
-    assert is_reported == (code == 1)
 
 
 def test_lock_without_a_program_prints_its_key_and_is_held_until_a_signal(

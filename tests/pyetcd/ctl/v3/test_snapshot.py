@@ -341,10 +341,14 @@ def test_backup_of_a_damaged_directory_keeps_everything_before_the_damage(
     end = len(data.rstrip(b"\0"))
     data[end - 20] ^= 1
     log.write_bytes(data)
-    assert run(["doctor", str(old)]) == 1
+    healthy = str(tmp_path / "healthy")
+    assert restore(saved, "--data-dir", healthy) == 0
+    for before, after in (([], []), ([healthy], []), ([], [healthy]), (["--repair"], [healthy])):
+        assert (run(["doctor", *before, str(old), *after]), log.read_bytes() == data) == (1, True)
     capsys.readouterr()
     assert run(["backup", "--data-dir", str(old), "--backup-dir", str(copy)]) == 1
     assert "everything after entry" in capsys.readouterr().err
+    assert log.read_bytes() == data
     _, v2, v3 = read(copy)
     assert summarize(v2, v3).keys == 2
 
@@ -478,3 +482,33 @@ def test_status_of_an_empty_directory_says_that_it_has_no_backups(
 ) -> None:
     assert run(["snapshot", "status", str(tmp_path)]) == 1
     assert f"{tmp_path} has no backups" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("flags", "skipped"),
+    [
+        ("", SKIPPED_REVISIONS),
+        ("--bump-revision=0", 0),
+        ("--bump-revision=clock", SKIPPED_REVISIONS),
+        ("--bump-revision=7000000000 --mark-compacted", 7_000_000_000),
+    ],
+)
+def test_only_a_planned_move_keeps_the_revision_and_the_history(saved, tmp_path, flags, skipped):
+    assert restore(saved, "--data-dir", tmp_path / "new", *flags.split()) == 0
+    store = read(tmp_path / "new")[2].store
+    assert store.revision >= 5 + skipped
+    assert store.compact_revision == (store.revision if skipped else -1)
+
+
+@pytest.mark.slow
+def test_nothing_is_restored_if_any_directory_has_files(saved: Path, tmp_path: Path) -> None:
+    for taken in ("a.etcd", "b.etcd", "wal"):
+        root = tmp_path / taken
+        (root / taken).mkdir(parents=True)
+        (root / taken / "precious").touch()
+        flags = ["--data-dir", root]
+        if taken == "wal":
+            flags = ["--name=a", "--data-dir", root / "a", "--wal-dir", root / taken]
+        assert restore(saved, "--initial-cluster", CLUSTER, *flags) == 1
+        assert [path.name for path in root.rglob("*")] == [taken, "precious"]

@@ -8,7 +8,7 @@ import resource
 import shlex
 import signal
 from collections.abc import Callable
-from itertools import combinations
+from itertools import combinations, product
 from pathlib import Path
 from typing import TypeAlias
 
@@ -20,6 +20,8 @@ from pyetcd.ctl.main import run
 from pyetcd.ctl.v3 import copies
 from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.testing import Server, gateway
+from tests.pyetcd.ctl.commands import report_last_second_of_leases
+from tests.ui.keys import encode
 
 # Runs a command line -> exit code, output
 Ctl: TypeAlias = Callable[..., tuple[int, str]]
@@ -493,8 +495,76 @@ def test_signal_stops_a_move_where_it_can_be_undone(
         code = run(["--endpoints", etcd.url, "mv", "--prefix", "old/", "new/"])
     assert (code, len(values(etcd.client, "new/"))) == (128 + number if moved < 3 else 0, moved)
     assert signal.getsignal(number) is handler
-    assert run(shlex.split(capfd.readouterr().err.partition("to undo this: pyetcdctl ")[2])) == 0
+    report, _, undo = capfd.readouterr().err.partition("to undo this: pyetcdctl ")
+    assert ("only 2 of 3 keys" in report, run(shlex.split(undo))) == (moved < 3, 0)
     assert values(etcd.client) == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("flags", [[], ["--dry-run"], ["--diff"]])
+def test_import_writes_only_new_values_and_changes_no_lease(
+    etcd, ctl, monkeypatch, tmp_path, flags
+):
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 2)
+    lease, listed, expected = etcd.client.lease_grant(600), [], {}
+    for old, own_lease, listed_lease in product((None, b"", b"old", b"new"), *[(0, lease)] * 2):
+        key = f"k{len(listed)}"
+        listed.append({"key": encode(key), "value": encode("new"), "lease": listed_lease})
+        if old is not None:
+            etcd.client.put(key, old, lease=own_lease or None)
+            expected[key] = old, own_lease, 1
+        if not (flags or listed_lease or old == b"new"):
+            expected[key] = (b"new", 0, 1) if old is None else (b"new", own_lease, 2)
+    (file := tmp_path / "keys.json").write_text(json.dumps({"kvs": listed}))
+    assert ctl("import", *flags, str(file))[0] == 0
+    kvs = etcd.client.get_prefix("").kvs
+    assert {kv.key: (kv.value, kv.lease, kv.version) for kv in kvs} == expected
+
+
+@pytest.mark.slow
+def test_nothing_is_moved_if_any_key_is_forbidden_or_too_large(etcd_factory, monkeypatch, capsys):
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 2)
+    etcd = etcd_factory("--bcrypt-cost=4", "--max-request-bytes=2000")
+    etcd.enable_auth("pw")
+    etcd.client.user_add("ann", "pw")
+    for folder, name in product(("a", "b", "large"), "145"):
+        etcd.client.role_add("r")
+        etcd.client.user_grant_role("ann", "r")
+        etcd.client.role_grant_permission("r", "read", "", prefix=True)
+        key = f"{folder}/{name}"
+        for allowed in {*map("/".join, product("ab", "123456"))} - {key}:
+            etcd.client.role_grant_permission("r", "write", allowed, prefix=True)
+        etcd.client.txn([], [Put(f"a/{each}", bytes(100)) for each in "123456"])
+        revision = etcd.client.put(f"a/{name}", bytes(1900 if folder == "large" else 100))
+        assert run(["--endpoints", etcd.url, "--user=ann:pw", "mv", "--prefix", "a/", "b/"]) == 1
+        assert etcd.client.get_prefix("").revision == revision, key
+        errors = capsys.readouterr().err
+        assert "nothing was changed" in errors
+        assert folder != "large" or f'the largest key is "b/{name}"' in errors
+        etcd.client.role_delete("r")
+
+
+@pytest.mark.slow
+def test_undelete_restores_the_last_value_with_the_last_lease(etcd: Server, ctl: Ctl) -> None:
+    leases = [etcd.client.lease_grant(600) for _ in range(2)]
+    for last, flags in product((leases[1], None), ([], ["--without-lease"])):
+        etcd.client.put("k", "first", lease=leases[0])
+        etcd.client.put("k", "last", lease=last)
+        etcd.client.delete("k")
+        assert ctl("undelete", "k", *flags) == (0, "OK\n")
+        kv = etcd.client.get("k")
+        assert (kv.value, kv.lease or None) == (b"last", None if flags else last)
+    assert ctl("undelete", "k")[0] == ctl("undelete", "unknown")[0] == 1
+    etcd.client.put("k", "", lease=leases[0])
+    etcd.client.lease_revoke(leases[0])
+    assert ("add --without-lease" in ctl("undelete", "k")[1], etcd.client.get("k")) == (True, None)
+
+
+def test_undelete_accepts_a_lease_in_its_last_second(etcd: Server, ctl: Ctl, monkeypatch) -> None:
+    etcd.client.put("k", "", ttl_seconds=600)
+    etcd.client.delete("k")
+    report_last_second_of_leases(monkeypatch)
+    assert ctl("undelete", "k") == (0, "OK\n")
 
 
 def test_list_shows_only_one_level(etcd: Server, ctl: Ctl, monkeypatch) -> None:

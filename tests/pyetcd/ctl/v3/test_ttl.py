@@ -1,10 +1,13 @@
 """`get --ttl` prints how long a key still exists, and `put --ttl` sets that."""
 
+import asyncio
 import json
 import re
+import time
 
 import pytest
 
+from pyetcd.client.renewal import Renewal
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
 
@@ -39,3 +42,22 @@ def test_put_with_a_ttl_attaches_a_new_lease(etcd: Server, capsys) -> None:
         *lines, left = capsys.readouterr().out.split()
         assert lines == ["OK", "a", "1"]
         assert 240 < int(left) <= 300
+
+
+@pytest.mark.slow
+def test_keep_alive_renews_its_lease_until_the_cluster_says_that_it_is_gone(etcd, monkeypatch):
+    async def give_up_after_one_renewal(renewal, _renewals, renew):
+        assert asyncio.get_running_loop()
+        assert 0 < renewal.expires_at - time.monotonic() <= 600
+        etcd.advance(400)
+        assert await renew(etcd.url, 30) == 600
+        etcd.advance(pauses.pop(0))
+
+    pauses, lease = [400, 700], etcd.client.lease_grant(600)
+    command = ["--endpoints", etcd.url, "lease", "keep-alive", f"{lease:x}"]
+    monkeypatch.setattr(Renewal, "run", give_up_after_one_renewal)
+    etcd.advance(400)
+    assert run([*command, "--once"]) == 0
+    etcd.advance(400)
+    assert (run(command), pauses) == (0, [])
+    assert run([*command, "--once"]) == 2

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.client.forks import Origin, PerProcess
 from pyetcd.testing import Server
 
 PROGRAMS = Path(__file__).with_name("forking.py")
@@ -38,3 +39,17 @@ def test_child_does_not_continue_the_greenlet_of_its_parent(etcd: Server) -> Non
 def test_tls_connections_of_the_parent_survive_the_child(program: str) -> None:
     with Server(tls=True) as server:
         run(program, server.url, server.ca_file)
+
+
+@pytest.mark.parametrize("sign", ["os.getpid", "pyetcd.client.forks._generation"])
+def test_either_sign_of_a_fork_separates_the_child_from_its_parent(monkeypatch, sign: str) -> None:
+    """A C program forks without Python's handlers, and a process ID can be reused."""
+    origin, values = Origin(), PerProcess(object)
+    parents = values.get()
+    with monkeypatch.context() as child:
+        child.setattr(sign, (lambda: -1) if sign == "os.getpid" else -1)
+        with pytest.raises(RuntimeError, match="was forked"):
+            origin.check()
+        assert values.peek() is None
+        assert values.get() is values.get() is not parents
+    assert (origin.is_inherited, values.peek()) == (False, parents)

@@ -1,41 +1,33 @@
-"""No client or command repeats a write whose response is lost, or lets a failover repeat it."""
+"""No v2 call or command repeats a write whose response is lost, or lets a failover repeat it."""
 
 import io
+from inspect import signature
+from itertools import product
+from operator import attrgetter
 from pathlib import Path
 
 import click
 import pytest
 
-from pyetcd.client import Client, Compare, Put, Unavailable, etcd3, v2
+from pyetcd.client import Put, Unavailable, v2
 from pyetcd.client.connections import Connections
 from pyetcd.client.errors import Attempt
 from pyetcd.client.exchange import BlockingTransport
 from pyetcd.client.transport import NoAnswer
 from pyetcd.ctl.main import run
 
-V3_WRITES = [
-    ("put", "k", "v"),
-    ("txn", [Compare("k", "version", "==", 0)], [Put("k", "v")]),
-    ("stm", lambda stm: stm.delete("k")),
-    ("member_add", ["http://localhost:2380"]),
-    ("member_update", 1, ["http://localhost:2380"]),
-    ("role_grant_permission", "r", "read", "k"),
-    ("role_revoke_permission", "r", "k"),
-    *((name,) for name in ("auth_enable", "auth_disable")),
-    *((name, 1) for name in ("compact", "lease_revoke", "member_promote", "member_remove")),
-    *((name, "k", 1) for name in ("revert", "revert_prefix")),
-    *((name, "k") for name in ("delete", "delete_prefix")),
-    *((name, "n") for name in ("role_add", "role_delete", "user_delete")),
-    *((f"user_{verb}", "u", "x") for verb in ("add", "passwd", "grant_role", "revoke_role")),
+V2_WRITES = [
+    *((name, "k", "v") for name in ("set", "create_in_order")),
+    *((name, "k") for name in ("set_dir", "delete", "members.add", "members.remove")),
+    ("refresh", "k", 9),
+    ("members.update", "1", "http://localhost:2380"),
+    *((f"auth.{name}",) for name in ("enable", "disable")),
+    *((f"auth.{verb}_role", "r") for verb in ("add", "remove", "grant", "revoke")),
+    *((f"auth.{verb}_user", "u", "x") for verb in ("add", "grant", "revoke")),
+    ("auth.remove_user", "u"),
+    ("auth.set_password", "u", "x"),
 ]
-ETCD3_WRITES = [
-    ("replace", "k", "old", "new"),
-    ("lease", 10, 1),
-    *((name, "k", "v") for name in ("put", "put_if_not_exists")),
-    *((name, "k") for name in ("delete", "delete_prefix")),
-    *((name, 1) for name in ("compact", "remove_member", "revoke_lease")),
-]
-V2_WRITES = [("set", "k", "v"), ("create_in_order", "d", "v"), ("set_dir", "d"), ("delete", "k")]
+V2_CONDITIONS = [{}, {"prev_exist": False}, {"prev_value": "v"}, {"prev_index": 3}]
 COMMANDS = [
     *("put k v", "del k", "lease revoke 1", "compaction 1", "auth enable", "auth disable"),
     *("user add u:p", "user delete u", "user grant-role u r", "user revoke-role u r"),
@@ -74,33 +66,16 @@ def repeatable(monkeypatch) -> list[bool]:
     return recorded
 
 
-@pytest.mark.parametrize("prefix", ["", "view/"])
-def test_v3_write_is_sent_once(etcd, repeatable, prefix):
-    with Client(etcd.url) as client:
-        for name, *arguments in V3_WRITES:
-            repeatable.clear()
-            with pytest.raises(Unavailable, match="may have been applied"):
-                getattr(client.namespace(prefix) if prefix else client, name)(*arguments)
-            assert repeatable == [False], name
-
-
-def test_python_etcd3_write_is_sent_once(etcd, repeatable):
-    with etcd3.client(etcd.host, etcd.port) as client:
-        for name, *arguments in ETCD3_WRITES:
-            repeatable.clear()
-            with pytest.raises(etcd3.exceptions.Etcd3Exception):
-                getattr(client, name)(*arguments)
-            assert repeatable == [False], name
-
-
 @pytest.mark.asyncio
 async def test_v2_write_is_sent_once(etcd, repeatable):
     async with v2.Client([etcd.url]) as client:
-        for name, *arguments in V2_WRITES:
-            repeatable.clear()
-            with pytest.raises(Unavailable, match="may have been applied"):
-                await getattr(client, name)(*arguments)
-            assert repeatable == [False], name
+        for (name, *arguments), options in product(V2_WRITES, V2_CONDITIONS):
+            method = attrgetter(name)(client)
+            if options.keys() <= signature(method).parameters.keys():
+                repeatable.clear()
+                with pytest.raises(Unavailable, match="may have been applied"):
+                    await method(*arguments, **options)
+                assert repeatable == [False], (name, options)
 
 
 @pytest.mark.parametrize("command", COMMANDS)

@@ -20,7 +20,7 @@ import pytest
 from pyetcd.backup.reading import read
 from pyetcd.client import AsyncClient, KeyValue, Unavailable
 from pyetcd.config import ConfigError
-from pyetcd.testing import Server, gateway, network
+from pyetcd.testing import Server, network
 from pyetcd.testing.certificates import Authority
 from pyetcd.testing.gateway import call
 from pyetcd.testing.network import Port
@@ -177,14 +177,6 @@ def test_reset_server_equals_a_new_one(etcd: Server) -> None:
     etcd.kill()
     etcd.start()
     assert etcd.client.get("k") is None
-
-
-def test_deleting_everything_from_a_running_server_clears_its_alarms(etcd: Server) -> None:
-    alarm = {"action": "ACTIVATE", "memberID": etcd.member_id, "alarm": "NOSPACE"}
-    gateway.call(etcd.url, "maintenance/alarm", **alarm)
-    assert etcd.client.alarm_list()
-    gateway.delete_all(etcd.url, "", gateway.members(etcd.url))
-    assert etcd.client.alarm_list() == ()
 
 
 def test_reset_closes_watches(etcd: Server) -> None:

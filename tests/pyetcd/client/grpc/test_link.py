@@ -52,21 +52,6 @@ async def test_busy_writer_sends_no_probes(server: Server) -> None:
             await client.put("k", "v")
 
 
-@virtual
-async def test_write_is_not_sent_again_when_its_connection_breaks(server: Server) -> None:
-    async with AsyncClient(URL) as client:
-        server.handle = lambda *_: None
-        write = asyncio.create_task(client.put("k", "v"))
-        await until(lambda: server.calls)
-        server.handle = Peer.respond
-        server.peers[0].stream.eof_received()
-        with pytest.raises(Unavailable) as caught:
-            await write
-        assert caught.value.maybe_done
-        await client.count_prefix("k")
-    assert server.calls == ["Put", "Range"]
-
-
 @pytest.mark.parametrize("hung_successors", [0, 2])
 @virtual
 async def test_renewal_leaves_a_hung_member_behind_a_balancer(

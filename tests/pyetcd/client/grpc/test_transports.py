@@ -2,8 +2,9 @@
 
 import asyncio
 import errno
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -12,14 +13,10 @@ from h2 import events
 from h2.exceptions import ProtocolError
 
 from pyetcd.client import Refused, Unavailable
-from pyetcd.client.async_stream import AsyncStream
-from pyetcd.client.endpoints import Endpoints, Ranked
-from pyetcd.client.exchange import BlockingTransport
 from pyetcd.client.grpc.protocol import Call, GrpcConnection
-from pyetcd.client.transport import CONTINUE_SECONDS, Address
+from pyetcd.client.transport import CONTINUE_SECONDS
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import keep_alive
-from pyetcd.protocol.framing import frames
 from pyetcd.protocol.messages.message import PREFIX_BYTES, prefixed
 from pyetcd.protocol.messages.rpc import (
     PutRequest,
@@ -31,17 +28,20 @@ from pyetcd.protocol.messages.rpc import (
 from tests.pyetcd.client.grpc.virtual_server import (
     GRPC,
     OTHER_URL,
+    PROXY_CLAIMS,
     RESPONSE,
+    TIMEOUT_SECONDS,
     URL,
     Peer,
     Server,
+    go_away,
     now,
+    respond_with,
 )
 from tests.support.virtual_time import virtual
 
 Connect = Callable[..., AbstractAsyncContextManager[GatewayClient]]
 
-TIMEOUT_SECONDS = 5
 HEADER = ResponseHeader(revision=7)
 PUT = PutResponse(HEADER)
 
@@ -53,31 +53,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Server:
 
 @pytest.fixture(params=["asyncio", "blocking"])
 def connect(request: pytest.FixtureRequest, server: Server) -> Connect:
-    """Opens a client, and checks that closing it closes all of its connections."""
-
-    class Sockets(BlockingTransport):
-        async def open(self, address: Address, seconds: float | None) -> AsyncStream:
-            return await asyncio.wait_for(server.open_stream(address), seconds)
-
-    @asynccontextmanager
-    async def connected(*urls: str, connect_seconds: float = 0) -> AsyncIterator[GatewayClient]:
-        sockets = Sockets(
-            pytest.fail,
-            connect_seconds=connect_seconds,
-            total_seconds=0,
-            answer_seconds=TIMEOUT_SECONDS,
-        )
-        endpoints = Endpoints(
-            Ranked(urls),
-            timeout_seconds=TIMEOUT_SECONDS,
-            connect_seconds=connect_seconds,
-            transport=sockets if request.param == "blocking" else None,
-        )
-        yield GatewayClient(endpoints)
-        await endpoints.close()
-        assert not server.open_peers
-
-    return connected
+    return partial(server.connect, request.param)
 
 
 def put(gateway: GatewayClient) -> Awaitable[Any]:
@@ -140,26 +116,6 @@ async def test_write_without_a_response_times_out_and_is_not_repeated(
         assert (caught.value.maybe_done, len(server.calls)) == (True, 1 + is_connected)
         await asyncio.sleep(0.01)
         assert not any(peer.h2.open_inbound_streams for peer in server.open_peers)
-
-
-def go_away(peer: Peer, stream: int) -> None:
-    """Claim that the previous stream was the last one to be processed."""
-    payload = frames.number(stream - 2) + frames.number(frames.NO_ERROR)
-    goaway = frames.frame(frames.GOAWAY, 0, frames.CONNECTION, payload)
-    asyncio.get_running_loop().call_soon(peer.stream.data_received, goaway)
-
-
-def respond_with(*headers: tuple[str, str]) -> Callable[[Peer, int], object]:
-    return lambda peer, stream: peer.h2.send_headers(stream, [*headers], end_stream=True)
-
-
-PROXY_CLAIMS = {
-    "REFUSED_STREAM": lambda peer, stream: peer.h2.reset_stream(stream, frames.REFUSED_STREAM),
-    "INTERNAL_ERROR": lambda peer, stream: peer.h2.reset_stream(stream, frames.INTERNAL_ERROR),
-    "GOAWAY": go_away,
-    "UNAVAILABLE": respond_with(*GRPC, ("grpc-status", "14"), ("grpc-message", "upstream reset")),
-    **{status: respond_with((":status", status)) for status in ("501", "502", "503", "504")},
-}
 
 
 @pytest.mark.slow

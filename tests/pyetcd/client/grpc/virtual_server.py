@@ -1,7 +1,8 @@
 """An `h2` server without sockets, which both gRPC transports can reach in virtual time."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,9 +14,13 @@ from h2.settings import SettingCodes
 
 from pyetcd.client import AsyncClient, connections, http, pool
 from pyetcd.client.async_stream import AsyncStream
+from pyetcd.client.endpoints import Endpoints, Ranked
+from pyetcd.client.exchange import BlockingTransport
 from pyetcd.client.grpc import blocking, transport
 from pyetcd.client.grpc.methods import PROBE
 from pyetcd.client.transport import Address
+from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.protocol.framing import frames
 from pyetcd.protocol.messages.message import prefixed
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveResponse, ResponseHeader
 from tests.support.virtual_time import virtual
@@ -23,6 +28,7 @@ from tests.support.virtual_time import virtual
 # Every response begins with its header, so this one suits all methods.
 RESPONSE = prefixed(LeaseKeepAliveResponse(ResponseHeader(revision=7)).encode())
 GRPC = [(":status", "200"), ("content-type", "application/grpc")]
+TIMEOUT_SECONDS = 5
 URL, OTHER_URL = "http://127.0.0.1:1", "http://127.0.0.1:2"
 
 
@@ -55,6 +61,30 @@ class Server:
     @property
     def open_peers(self) -> list["Peer"]:
         return [peer for peer in self.peers if not peer.is_closed]
+
+    @asynccontextmanager
+    async def connect(
+        self, kind: str, *urls: str, connect_seconds: float = 0
+    ) -> AsyncIterator[GatewayClient]:
+        """Open an "asyncio" or a "blocking" client, and check that it closes its connections."""
+        sockets = BlockingTransport(
+            pytest.fail,
+            connect_seconds=connect_seconds,
+            total_seconds=0,
+            answer_seconds=TIMEOUT_SECONDS,
+        )
+        sockets.open = lambda address, seconds: asyncio.wait_for(self.open_stream(address), seconds)
+        endpoints = Endpoints(
+            Ranked(urls),
+            timeout_seconds=TIMEOUT_SECONDS,
+            connect_seconds=connect_seconds,
+            transport=sockets if kind == "blocking" else None,
+        )
+        try:
+            yield GatewayClient(endpoints)
+        finally:
+            await endpoints.close()
+        assert not self.open_peers
 
     async def open_stream(self, address: Address, *settings: Any) -> AsyncStream:
         await asyncio.sleep(self.connect_seconds)
@@ -165,3 +195,23 @@ def with_client(action: Callable[[AsyncClient], Awaitable[Any]]) -> Any:
 
 def after(seconds: float) -> Callable[[Peer, int], object]:
     return lambda peer, stream: asyncio.get_running_loop().call_later(seconds, peer.respond, stream)
+
+
+def go_away(peer: Peer, stream: int) -> None:
+    """Claim that the previous stream was the last one to be processed."""
+    payload = frames.number(stream - 2) + frames.number(frames.NO_ERROR)
+    goaway = frames.frame(frames.GOAWAY, 0, frames.CONNECTION, payload)
+    asyncio.get_running_loop().call_soon(peer.stream.data_received, goaway)
+
+
+def respond_with(*headers: tuple[str, str]) -> Callable[[Peer, int], object]:
+    return lambda peer, stream: peer.h2.send_headers(stream, [*headers], end_stream=True)
+
+
+PROXY_CLAIMS = {
+    "REFUSED_STREAM": lambda peer, stream: peer.h2.reset_stream(stream, frames.REFUSED_STREAM),
+    "INTERNAL_ERROR": lambda peer, stream: peer.h2.reset_stream(stream, frames.INTERNAL_ERROR),
+    "GOAWAY": go_away,
+    "UNAVAILABLE": respond_with(*GRPC, ("grpc-status", "14"), ("grpc-message", "upstream reset")),
+    **{status: respond_with((":status", status)) for status in ("501", "502", "503", "504")},
+}

@@ -1,5 +1,6 @@
 """Requests and results of each call of `Client`."""
 
+import json
 from collections.abc import Awaitable, Callable
 from itertools import product
 from typing import Any
@@ -20,6 +21,15 @@ CALLS: list[tuple[Call, str, str]] = [
         "GET /v2/keys/a?quorum=true&recursive=true&sorted=true",
         "",
     ),
+    (
+        lambda client: client.get("a", quorum=True),
+        "GET /v2/keys/a?quorum=true&recursive=false&sorted=false",
+        "",
+    ),
+    (lambda client: client.delete("/d", is_dir=True), "DELETE /v2/keys/d?dir=true", ""),
+    (lambda client: client.delete("/d", recursive=True), "DELETE /v2/keys/d?recursive=true", ""),
+    (lambda client: client.delete("../../d/?a#b%2F"), "DELETE /v2/keys/d/%3Fa%23b%252F", ""),
+    (lambda client: client.delete("d/"), "DELETE /v2/keys/d/", ""),
     (lambda client: client.set("/a", "1"), "PUT /v2/keys/a", "value=1"),
     (
         lambda client: client.set(
@@ -141,6 +151,10 @@ async def test_member_error_shows_the_message_or_the_status() -> None:
             await client.members.add(["http://h:3"])
         with pytest.raises(Refused, match="unexpected status code 400"):
             await client.members.add(["http://h:3"])
+        for status in (401, 403, 404, 409):
+            server.tell({}, status=status)
+            with pytest.raises(Refused):
+                await client.members.remove("b")
 
 
 AUTH_CALLS: list[tuple[Call, str, str]] = [
@@ -158,14 +172,14 @@ AUTH_CALLS: list[tuple[Call, str, str]] = [
     ),
     (lambda client: client.auth.remove_user("u"), "DELETE /v2/auth/users/u", ""),
     (
-        lambda client: client.auth.grant_user("u", "r"),
+        lambda client: client.auth.grant_user("u", "role"),
         "PUT /v2/auth/users/u",
-        '{"user":"u","roles":null,"grant":["r"]}',
+        '{"user":"u","roles":null,"grant":["role"]}',
     ),
     (
-        lambda client: client.auth.revoke_user("u", ["r"]),
+        lambda client: client.auth.revoke_user("u", ["r", "s"]),
         "PUT /v2/auth/users/u",
-        '{"user":"u","roles":null,"revoke":["r"]}',
+        '{"user":"u","roles":null,"revoke":["r","s"]}',
     ),
     (
         lambda client: client.auth.add_role("r"),
@@ -173,18 +187,7 @@ AUTH_CALLS: list[tuple[Call, str, str]] = [
         '{"role":"r","permissions":{"kv":{"read":null,"write":null}}}',
     ),
     (lambda client: client.auth.remove_role("r"), "DELETE /v2/auth/roles/r", ""),
-    (
-        lambda client: client.auth.grant_role("r", read="/*"),
-        "PUT /v2/auth/roles/r",
-        '{"role":"r","permissions":{"kv":{"read":null,"write":null}},'
-        '"grant":{"kv":{"read":["/*"],"write":null}}}',
-    ),
-    (
-        lambda client: client.auth.revoke_role("r", write=["/*"]),
-        "PUT /v2/auth/roles/r",
-        '{"role":"r","permissions":{"kv":{"read":null,"write":null}},'
-        '"revoke":{"kv":{"read":null,"write":["/*"]}}}',
-    ),
+    (lambda client: client.auth.remove_user("u?x"), "DELETE /v2/auth/users/u%3Fx", ""),
 ]
 
 
@@ -192,11 +195,29 @@ AUTH_CALLS: list[tuple[Call, str, str]] = [
 async def test_auth_call_sends_the_path_and_json_that_etcd_expects(
     call: Call, target: str, body: str
 ) -> None:
-    async with FakeMember() as server, Client([server.url]) as client:
+    traces: list[str] = []
+    async with FakeMember() as server, Client([server.url], trace=traces.append) as client:
         server.tell({"user": "u", "role": "r", "permissions": {"kv": {}}})
         await call(client)
         assert server.targets == [target]
         assert server.asked[0].body == body
+        assert "password" not in traces[0]
+        for status in (400, 401, 403, 404, 409):
+            server.tell({"message": "the reason"}, status=status)
+            with pytest.raises(Refused, match="the reason"):
+                await call(client)
+
+
+@pytest.mark.parametrize("verb", ["grant", "revoke"])
+async def test_role_change_names_exactly_the_given_patterns(verb: str) -> None:
+    patterns = {(): None, "": None, "/a*": ["/a*"], ("/b", "/c/"): ["/b", "/c/"]}
+    unchanged = {"role": "r", "permissions": {"kv": {"read": None, "write": None}}}
+    async with FakeMember() as server, Client([server.url]) as client:
+        server.always("PUT", "/v2/auth/roles/r", unchanged)
+        for read, write in product(patterns, repeat=2):
+            await getattr(client.auth, f"{verb}_role")("r", read=read, write=write)
+            change = {"kv": {"read": patterns[read], "write": patterns[write]}}
+            assert json.loads(server.asked[-1].body) == {**unchanged, verb: change}
 
 
 async def test_auth_lists_return_names() -> None:

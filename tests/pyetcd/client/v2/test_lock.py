@@ -3,6 +3,8 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
+from itertools import permutations
 
 import pytest
 
@@ -438,6 +440,29 @@ async def test_election_observer_sees_each_leader() -> None:
     await asyncio.sleep(1)
     await cancel(observing)
     assert seen == [None, "a", "b", None]
+
+
+@pytest.mark.parametrize("order", [*permutations("abc")])
+@virtual
+async def test_oldest_candidate_leads_whatever_the_order_of_the_listing(order) -> None:
+    cluster = FakeCluster()
+    election = Election(client := cluster.client(), "e", ttl_seconds=4, prefix="/p")
+    for name in order:
+        cluster.put(f"/p/e/{name}", name)
+    # A refresh changes the modified index.
+    oldest = cluster.nodes[f"/p/e/{order[0]}"]
+    cluster.nodes[oldest.key] = replace(oldest, modified_index=99)
+    cluster.nodes = dict(sorted(cluster.nodes.items()))
+    campaign, queue = asyncio.create_task(election.campaign("own")), [*order]
+    for name in "abc":
+        await asyncio.sleep(1)
+        assert (await election.leader(), campaign.done()) == (queue[0], False)
+        cluster.remove(f"/p/e/{name}")
+        queue.remove(name)
+    assert ((await campaign).held, await election.leader()) == (True, "own")
+    await client.close()
+    await asyncio.sleep(4.1)
+    assert cluster.nodes == {}
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])

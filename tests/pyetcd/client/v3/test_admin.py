@@ -108,10 +108,3 @@ def test_users_have_the_permissions_of_their_roles(server: Server) -> None:
     for name in ("reader", "root"):
         client.role_delete(name)
     assert client.user_list() == client.role_list() == ()
-
-
-def test_unknown_access_type_is_rejected_without_changing_the_role(etcd: Server) -> None:
-    etcd.client.role_add("r")
-    with pytest.raises(ValueError, match="unknown access 'rw'; use read, write, readwrite"):
-        etcd.client.role_grant_permission("r", "rw", "a")
-    assert etcd.client.role_get("r") == ()

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import defaultdict
-from itertools import product
+from itertools import permutations, product
 
 import pytest
 
@@ -28,6 +28,7 @@ class Scene:
 
     async def _intercept(self, request):
         text = str(request.message)
+        assert "serializable" not in text
         step = next((step for step in (JOIN, READ, LEAVE, CHECK) if step in text), "")
         self.sent[step].append(request)
         if self.faults[step]:
@@ -42,6 +43,18 @@ class Scene:
 
     def queue(self):
         return self.call("get_prefix", f"{NAME}/").kvs
+
+    def enter(self, method, *arguments, **options):
+        """Start a task that stays in a block. Return it, and a list that gets the block's value."""
+
+        async def stay():
+            async with getattr(self.program.client, method)(*arguments, **options) as value:
+                entered.append(value)
+                await asyncio.Event().wait()
+
+        entered, task = [], self.program.loop.create_task(stay())
+        self.site.run(0.1)
+        return task, entered
 
     def attempt(self, wait_seconds=None):
         attempt = self.program.attempt(wait_seconds)
@@ -165,9 +178,20 @@ def test_key_that_a_former_holder_recreates_on_a_shared_lease_is_deleted():
         attempt, (kv,) = scene.attempt(), scene.queue()
         scene.call("delete", kv.key)
         assert site.within(1, attempt.task.done)
-        scene.call("put", kv.key, "", lease=kv.lease)
-        site.run(1)
-        assert scene.queue() == ()
+        scene.call("put", f"{kv.key}0", "of another candidate")
+        for faults in ([], [dropped, unsent], []):
+            scene.faults.update({CHECK: [*faults], LEAVE: [*faults]})
+            scene.call("put", kv.key, "", lease=kv.lease)
+            site.run(3)
+            assert [other.key for other in scene.queue()] == [f"{kv.key}0"]
+        # The checks get rarer, and stop with the lease.
+        assert len(scene.sent[CHECK]) < 20
+        assert scene.sent[LEAVE][-1].repeatable
+        scene.call("lease_revoke", kv.lease)
+        site.run(3)
+        scene.sent.clear()
+        site.run(5)
+        assert not scene.sent
 
 
 @pytest.mark.parametrize("faults", [[], [denied] * 99])
@@ -199,3 +223,94 @@ def test_lock_renews_a_lease_of_another_client_itself():
         owner.cut_off()
         site.run(6)
         assert attempt.holds
+
+
+# The arguments of each kind of lock, and whether it is admitted behind some older keys
+KINDS = {
+    "lock": ({}, lambda older: not older),
+    "campaign": ({}, lambda older: not older),
+    "read_lock": ({}, lambda older: {*older} <= {"read-1"}),
+    "semaphore": ({"limit": 2}, lambda older: len(older) < 2),
+}
+
+
+@pytest.fixture
+def plain_scene():
+    with etcd_site(V3Program) as site:
+        yield Scene(site)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_waiter_enters_as_soon_as_its_rule_allows_whichever_key_goes_first(plain_scene, kind):
+    scene, (options, admits) = plain_scene, KINDS[kind]
+    for order in permutations(names := ("z", "read-1", "a")):
+        for name in (older := [*names]):
+            scene.call("put", f"{NAME}/{name}", "")
+        task, entered = scene.enter(kind, NAME, value="", ttl_seconds=1000, **options)
+        for name in order:
+            scene.call("put", f"{NAME}/{older[-1]}", "an update is no release")
+            scene.faults[READ] = [unsent] if order == names else []
+            scene.call("delete", f"{NAME}/{name}")
+            older.remove(name)
+            scene.site.run(1 if order == names else 0.05)
+            assert bool(entered) == admits(older), (order, name)
+        scene.faults.clear()
+        task.cancel()
+        assert scene.site.within(1, task.done)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_each_kind_of_lock_uses_its_ttl_lease_and_deadline(plain_scene, kind):
+    scene, options = plain_scene, {"value": "v", "ttl_seconds": 70, **KINDS[kind][0]}
+    shared = scene.call("lease_grant", 90)
+    for lease, ttl_seconds in ((None, 70), (shared, 90)):
+        task, (lock,) = scene.enter(kind, NAME, lease=lease, **options)
+        (kv,) = scene.queue()
+        assert (kv.key, kv.value, kv.create_revision) == (lock.key, b"v", lock.token)
+        assert scene.call("lease_time_to_live", kv.lease).ttl_seconds == ttl_seconds
+        scene.site.run(0.3)
+        scene.call("put", kv.key, "an update is no loss", lease=kv.lease)
+        assert (scene.call("txn", [lock.condition], []).succeeded, lock.is_held) == (True, True)
+        scene.call("delete", kv.key)
+        assert scene.site.within(0.1, task.done)
+        assert (type(task.exception()), lock.is_held) == (LeaseLost, False)
+        assert scene.call("lease_list") == (shared,)
+    for name in "ab":
+        scene.call("put", f"{NAME}/{name}", "")
+    for seconds in (0, 0.05):
+        task, entered = scene.enter(kind, NAME, wait_seconds=seconds, **options)
+        assert (type(task.exception()), entered, len(scene.queue())) == (TimeoutError, [], 2)
+
+
+def test_leader_is_the_oldest_candidate_whatever_its_name_and_last_update(plain_scene):
+    async def observe():
+        async with scene.program.client.observe(NAME) as leaders:
+            async for leader in leaders:
+                seen.append(leader and leader.key)
+
+    scene, seen, keys = plain_scene, [], [f"{NAME}/{name}" for name in "bca"]
+    for key in (NAME, f"{NAME}s/a", *keys, keys[0]):
+        scene.call("put", key, "")
+    scene.program.machine.start("observing", observe())
+    for key in keys:
+        assert scene.call("leader", NAME).key == key
+        scene.call("delete", key)
+    assert (scene.call("leader", NAME), seen) == (None, [*keys, None])
+
+
+def test_registration_restores_its_key_but_never_touches_that_of_a_successor(plain_scene):
+    scene, key = plain_scene, f"{NAME}/web"
+    task, _ = scene.enter("register", key, "v", ttl_seconds=4)
+    for method in ("delete", "lease_revoke"):
+        (kv,), scene.faults[CHECK] = scene.queue(), [unsent, denied]
+        scene.site.run(5)
+        assert (scene.queue(), scene.call("lease_list")) == ((kv,), (kv.lease,))
+        assert scene.call("lease_time_to_live", kv.lease).ttl_seconds == 4
+        scene.call(method, key if method == "delete" else kv.lease)
+        scene.site.run(2.1)
+    assert scene.call("get_value", key) == b"v"
+    scene.call("put", key, "successor")
+    scene.site.run(2.1)
+    task.cancel()
+    assert scene.site.within(0.1, task.done)
+    assert (scene.call("get_value", key), scene.call("lease_list")) == (b"successor", ())

@@ -11,6 +11,7 @@ import pytest
 from pyetcd.client import ClientError, Refused, Unavailable
 from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.request import Answer
+from pyetcd.client.transport import NEEDS_LEADER
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.namespace import Limited, Namespace
 from pyetcd.ctl.local_ui.logins import Logins
@@ -49,6 +50,7 @@ class Member(Endpoints):
     async def ask(self, url, request):
         token = "" if request.is_anonymous else self.authorization
         self.asked_urls.append(url)
+        self.request = request
         await asyncio.sleep(0)
         if not isinstance(request.message, AuthenticateRequest):
             self.tokens.append(token)
@@ -133,6 +135,19 @@ async def test_failed_renewal_of_a_token_does_not_fall_back_to_the_certificate()
             await asyncio.gather(put(member.gateway), put(member.gateway))
         await use(member.gateway)
         assert all(member.tokens)
+
+
+async def test_stream_gets_a_new_token_unless_it_is_a_watch_and_needs_a_leader_by_default():
+    choices = [{}, {"is_watch": True}, {"needs_leader": False, "timeout_seconds": 9}]
+    for password, options in product(["", "secret"], choices):
+        member = Member(password=password)
+        for gateway in (member.gateway, Namespace(member.gateway, "view/")):
+            await stream(gateway, **options)
+            headers = {} if "needs_leader" in options else NEEDS_LEADER
+            assert dict(member.request.headers) == headers
+            assert member.request.timeout_seconds == options.get("timeout_seconds", 0)
+        tokens = ["1", "1" if "is_watch" in options else "2"]
+        assert member.tokens == (tokens if password else ["", ""])
 
 
 async def test_token_is_dropped_while_authentication_is_disabled():

@@ -9,9 +9,12 @@ from itertools import product
 import pytest
 from h2 import events
 
-from pyetcd.client import Refused, Unavailable
+from pyetcd.client import AsyncClient, Refused, Unavailable
 from pyetcd.client.async_stream import AsyncStream
+from pyetcd.client.errors import Closed
+from pyetcd.client.v3.lease import keep_alive
 from pyetcd.protocol.framing import frames
+from pyetcd.protocol.messages.history import RevertRequest
 from pyetcd.protocol.messages.rpc import PutRequest, PutResponse, RangeRequest, RangeResponse
 from tests.pyetcd.client.grpc.virtual_server import (
     GRPC,
@@ -58,6 +61,8 @@ class Cluster(Server):
         # By step, what the next HTTP/1.1 request gets before its connection breaks down, and how
         self.faults = {}
         self.connect_error = None
+        # What the last failed write has raised
+        self.error = None
         monkeypatch.setattr(Gateway, "write", lambda stream, data: self._receive(stream, data))
 
     @property
@@ -74,7 +79,13 @@ class Cluster(Server):
         return await super().open_stream(*arguments)
 
     def _receive(self, stream: Gateway, data: bytes) -> None:
-        step = "check" if b"count_only" in data else "body" if data.endswith(b"}") else "head"
+        step = (
+            "check"
+            if data.startswith(b"POST /v3/kv/range ") and b"count_only" in data
+            else "body"
+            if data.endswith(b"}")
+            else "head"
+        )
         self.bodies += step == "body"
         normal = b"HTTP/1.1 100 Continue\r\n\r\n" if step == "head" else OK
         response, how = self.faults.pop(step, (normal, "silence"))
@@ -90,6 +101,7 @@ class Cluster(Server):
         try:
             await gateway.call(PutRequest(b"k", value), PutResponse)
         except Unavailable as error:
+            self.error = error
             outcome = "in doubt" if error.maybe_done else "failed"
         except Refused:
             outcome = "refused"
@@ -162,10 +174,11 @@ async def test_read_is_repeated_at_the_same_endpoint_only_if_it_was_declined(mon
 @pytest.mark.parametrize("path", ["", "/gateway"])
 @virtual
 async def test_write_without_a_connection_has_failed(monkeypatch, kind, path):
-    for error in errors():
+    for error in [*errors(), *[UnicodeError("label too long")] * bool(path)]:
         async with (cluster := Cluster(monkeypatch)).connect(kind, URL + path) as gateway:
             cluster.connect_error = error
             assert await cluster.put(gateway) == ("failed", 0), error
+            assert not (isinstance(error, ssl.SSLError) and cluster.error.unreachable)
             cluster.connect_error = None
             assert await cluster.put(gateway) == ("done", 1), error
 
@@ -217,8 +230,8 @@ async def test_http_write_fails_over_only_before_its_body(monkeypatch, kind, pat
 @virtual
 async def test_write_has_failed_if_the_server_rejects_the_certificate(monkeypatch, kind, alert):
     async with (cluster := Cluster(monkeypatch)).connect(kind, f"{URL}/gateway") as gateway:
-        cluster.faults["body"] = b"", ssl.SSLError(f"[SSL: {alert}]")
-        assert (await cluster.put(gateway))[0] == "failed"
+        cluster.faults["body"] = b"", ssl.SSLError(1, f"[SSL: {alert}]")
+        assert ((await cluster.put(gateway))[0], cluster.error.unreachable) == ("failed", False)
 
 
 @virtual
@@ -229,3 +242,44 @@ async def test_late_response_is_never_taken_for_that_of_the_next_write(monkeypat
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(cluster.put(gateway), seconds)
             assert [stream.is_closed for stream in cluster.gateways] == [True]
+
+
+@virtual
+async def test_renewal_succeeds_only_with_a_message_and_without_an_error(monkeypatch, kind):
+    def retract(peer: Peer, stream: int) -> None:
+        peer.begin(stream)
+        peer.finish(stream, 14)
+
+    for name, fault in {**grpc_faults(), "retracted": retract}.items():
+        async with (cluster := Cluster(monkeypatch)).connect(kind, URL) as gateway:
+            cluster.handle = fault
+            with pytest.raises(Unavailable, match="timeout" if name == "'silence'" else None):
+                await keep_alive(gateway, 1)
+
+
+@pytest.mark.parametrize("target", ["/v3/history/revert", "/v3/other"])
+@virtual
+async def test_method_that_only_the_gateway_has_is_sent_there_once(monkeypatch, kind, target):
+    request = RevertRequest(b"k") if "revert" in target else PutRequest(b"k")
+    async with (cluster := Cluster(monkeypatch)).connect(kind, URL, OTHER_URL) as gateway:
+        cluster.faults["body"] = b"HTTP/1.0 502 Bad Gateway\r\n\r\n<html>", "end"
+        with pytest.raises(Unavailable, match="may have been applied"):
+            await gateway.call(request, PutResponse, target=target)
+        assert (cluster.bodies, cluster.calls) == (1, [])
+
+
+@pytest.mark.parametrize("iterations", range(3))
+@virtual
+async def test_declined_call_is_not_sent_again_after_closing(monkeypatch, iterations):
+    cluster, client = Cluster(monkeypatch), AsyncClient(URL)
+    cluster.handle = lambda *_: None
+    read = asyncio.create_task(client.get("k"))
+    await asyncio.sleep(1)
+    closing = asyncio.create_task(client.close())
+    for _ in range(iterations):
+        await asyncio.sleep(0)
+    PROXY_CLAIMS["GOAWAY"](cluster.peers[0], *cluster.peers[0].headers)
+    with pytest.raises(Closed):
+        await read
+    await closing
+    assert (cluster.calls, cluster.open_peers) == (["Range"], [])

@@ -7,9 +7,10 @@ import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 from pathlib import Path
 from queue import SimpleQueue
-from unittest.mock import Mock
+from unittest.mock import ANY, Mock
 
 import pytest
 
@@ -119,6 +120,28 @@ def test_unusable_arguments_are_rejected() -> None:
         etcd3.MultiEndpointEtcd3Client(etcd3.Endpoint(ca, 1, creds=creds_of(ca)) for ca in "ab")
     with pytest.raises(ValueError, match="reconnect_seconds must be positive"):
         etcd3.client(reconnect_seconds=0)
+    for half in ("user", "password", "cert_cert", "cert_key"):
+        with pytest.raises(ValueError, match="must be specified together"):
+            etcd3.client(ca_cert="ca", **{half: "x"})
+
+
+def test_tls_files_and_login_reach_the_client_whichever_endpoints_are_secure(monkeypatch) -> None:
+    monkeypatch.setattr(connection, "Client", created := Mock())
+    monkeypatch.setattr(connection, "tls_context", dict)
+    for secure, ca in product(product((False, True), repeat=2), ("", "ca")):
+        files = {"ca_file": ca, "cert_file": "cert", "key_file": "key"}
+        login = {"username": "ann", "password": "secret", "timeout_seconds": 3}
+        creds = etcd3.client.get_secure_creds(ca, "key", "cert")
+        members = [etcd3.Endpoint("a", port, secure[port], creds) for port in (0, 1)]
+        client = etcd3.MultiEndpointEtcd3Client(members, 3, "ann", "secret", reconnect_seconds=4)
+        urls = [f"http{'s' * secure[port]}://a:{port}" for port in (0, 1)]
+        created.assert_called_with(urls, tls=files if any(secure) else None, **login)
+        assert client.reconnect_seconds == 4
+        # With a context, `Client` refuses to send the password to a plain URL.
+        etcd3.client([*urls, " "], 0, *creds, 3, "ann", "secret")
+        created.assert_called_with(urls, tls=files if ca or any(secure) else None, **login)
+    etcd3.client(cert_key="ignored without TLS, as in python-etcd3")
+    created.assert_called_with(ANY, username="", password="", tls=None, timeout_seconds=0)
 
 
 @pytest.mark.slow

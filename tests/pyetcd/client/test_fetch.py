@@ -132,7 +132,7 @@ async def test_password_follows_redirects_only_on_the_same_server(servers: Serve
     assert [LOGIN in request for request in servers.requests] == [True, True, False]
 
 
-@pytest.mark.parametrize(("login", "encoded"), [("u", "dTo="), (":p", "OnA=")])
+@pytest.mark.parametrize(("login", "encoded"), [("u", "dTo="), (":p", "OnA="), (":%FF", "Ov8=")])
 async def test_user_or_password_alone_is_sent(servers: Servers, login: str, encoded: str) -> None:
     await put((await servers.serve(OK)).replace("//", f"//{login}@"))
     assert f"Authorization: Basic {encoded}\r\n" in servers.requests[0]
@@ -147,6 +147,7 @@ async def test_password_does_not_follow_a_redirect_to_plain_http(servers: Server
 async def test_redirect_loops_and_non_http_targets_are_rejected(servers: Servers) -> None:
     with pytest.raises(FetchError, match="too many redirects"):
         await put(await servers.serve(*[redirect(307, "/")] * 11))
+    assert len(servers.requests) == 11
     for target in ("file:///a", "ftp://127.0.0.1:$PORT/a", "https:///a"):
         with pytest.raises(FetchError, match="/a is not an http or https URL"):
             await put(await servers.serve(redirect(307, target), OK))

@@ -191,3 +191,12 @@ async def test_stream_that_has_buffered_unsolicited_data_is_not_idle() -> None:
             assert not stream.is_idle()
         stream.close()
         await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize("token", ["a b", "a\rb", "a\nb"])
+def test_request_is_sent_unless_a_header_has_a_line_break(token: str) -> None:
+    connection = started([SIZED, SIZED])
+    complete(connection.read_all())
+    with suppress(ValueError):
+        complete(connection.request("PUT", "/", {"A": "b", "Authorization": token}, b""))
+    assert connection.has_sent == (token.encode() in connection.stream.sent) == (token == "a b")

@@ -68,11 +68,12 @@ class SlowPool(Pool[SlowStream]):
 @pytest.mark.parametrize(("connect_seconds", "expected"), [(3, 3), (0, ANSWER_SECONDS)])
 @virtual
 async def test_connection_timeout_defaults_to_the_request_timeout(connect_seconds, expected):
-    started_at = now()
-    with pytest.raises(NoAnswer) as caught:
-        await SlowPool(opening=99, connect_seconds=connect_seconds).ask()
+    pool, started_at = SlowPool(opening=99, connect_seconds=connect_seconds), now()
+    pool.limit(60)
+    with pytest.raises(NoAnswer, match="exceeded header timeout") as caught:
+        await pool.ask()
     assert now() - started_at == pytest.approx(expected)
-    assert caught.value.attempt.unsent
+    assert (caught.value.attempt.unsent, caught.value.attempt.unreachable) == (True, False)
     assert not isinstance(caught.value, NoSignOfLife)
 
 
@@ -127,3 +128,9 @@ async def test_pool_does_not_retain_closed_connections(response):
     with suppress(NoAnswer):
         await pool.ask()
     assert not pool.streams
+
+
+@virtual
+async def test_response_gets_the_whole_timeout_after_100_continue():
+    pool = SlowPool(b"HTTP/1.1 100 Continue\r\n\r\n", HEAD, b"ok", receiving=CONTINUE_SECONDS * 0.9)
+    assert (await pool.ask(EXPECT)).body == b"ok"

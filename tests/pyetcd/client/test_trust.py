@@ -128,8 +128,12 @@ def test_request_reaches_only_a_server_with_the_right_issuer_and_name(way, syste
     for issuer in (own, system):
         certificate = issuer.issue("member")  # It is not valid for 127.0.0.2.
         for (scheme, files), host in product(settings, ("127.0.0.1", "127.0.0.2")):
-            with serving(host, certificate, own.path) as (port, senders), pytest.raises(ERRORS):
+            with (
+                serving(host, certificate, own.path) as (port, senders),
+                pytest.raises(ERRORS) as raised,
+            ):
                 WAYS[way](f"{scheme}{host}:{port}", files)
             is_trusted = host == "127.0.0.1" and issuer is (own if files else system)
             expected = {"ann" if files else "anonymous"} if is_trusted else set()
             assert senders == expected, (scheme, files, host)
+            assert is_trusted or "dial tcp" in f"{raised.value} {raised.value.__cause__}"

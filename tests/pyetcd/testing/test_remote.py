@@ -66,3 +66,7 @@ def test_closing_removes_what_the_tests_added_and_keeps_the_initial_members(etcd
     remote.enable_auth("secret")
     remote.close()
     assert contents(etcd) == before
+    # The password has gone with its user, so it does not unlock the server again.
+    etcd.enable_auth("secret")
+    with pytest.raises(RuntimeError, match="refused to delete them"):
+        remote.reset()

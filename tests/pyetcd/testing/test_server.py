@@ -153,13 +153,14 @@ def test_snapshot_of_test_server_is_readable(etcd: Server, tmp_path: Path) -> No
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_reset_server_equals_a_new_one(etcd: Server) -> None:
+def test_reset_server_equals_a_new_one(etcd_factory: Callable[[], Server]) -> None:
     def observe() -> list[Any]:
         """Return what a client sees of the first writes."""
         revision = etcd.client.put("k", "v")
         index = put_v2(etcd, "k", "v")
         return [revision, index, call(etcd.url, "lease/leases").get("leases")]
 
+    etcd = etcd_factory()
     first = observe()
     put_for(etcd, "k", ttl=100)
     user = urllib.request.Request(
@@ -181,14 +182,17 @@ def test_reset_server_equals_a_new_one(etcd: Server) -> None:
 
 def test_reset_closes_watches(etcd: Server) -> None:
     watch = urllib.request.Request(f"{etcd.url}/v3/watch", b'{"create_request": {"key": "aw=="}}')
-    with urllib.request.urlopen(watch) as events:
-        assert b'"created":true' in events.readline()
-        with urllib.request.urlopen(f"{etcd.url}/v2/keys/dir?wait=true") as event:
-            assert etcd.watched() == ["/dir", "k"]
-            etcd.reset()
-            assert event.read() == b""
-        assert b'"canceled":true' in events.readline()
+    with ExitStack() as stack:
+        streams, polls = (
+            [stack.enter_context(urllib.request.urlopen(request)) for _ in range(2)]
+            for request in (watch, f"{etcd.url}/v2/keys/dir?wait=true")
+        )
+        assert all(b'"created":true' in events.readline() for events in streams)
+        assert etcd.watched() == ["/dir", "/dir", "k", "k"]
+        etcd.reset()
         assert etcd.watched() == []
+        assert [poll.read() for poll in polls] == [b"", b""]
+        assert all(b'"canceled":true' in events.readline() for events in streams)
 
 
 def test_watch_of_a_namespace_is_found_by_its_prefix(etcd: Server) -> None:

@@ -323,3 +323,11 @@ async def test_only_background_renewals_may_be_delayed_and_that_causes_no_check(
     (peer,) = server.peers
     marks = [headers.get(b"pyetcd-background") for headers in peer.headers.values()]
     assert marks == [None, None, b"true"]
+
+
+@virtual
+async def test_client_without_a_timeout_waits_for_a_slow_connection(server: Server) -> None:
+    server.connect_seconds = 10
+    async with AsyncClient(URL, timeout_seconds=0) as client:
+        await client.put("k", "v")
+    assert server.calls == ["Put"]

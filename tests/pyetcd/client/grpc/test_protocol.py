@@ -188,15 +188,15 @@ def test_connection_gets_credit_for_cancelled_calls_too() -> None:
 
 def test_call_that_the_server_declines_still_counts_as_sent() -> None:
     pair = Pair()
-    calls = [pair.start(b"write")[0] for _ in range(4)]
+    calls = [pair.start(b"write")[0] for _ in range(5)]
     pair.server.reset_stream(1, frames.REFUSED_STREAM)
     pair.server.reset_stream(3, frames.INTERNAL_ERROR)
     pair.talk()
     pair.client.receive(frame(frames.GOAWAY, 0, frames.CONNECTION, number(5) + number(0)))
     assert not pair.client.is_accepting
-    assert [call.is_over for call in calls] == [True, True, False, True]
+    assert [call.is_over for call in calls] == [True, True, False, True, True]
     pair.client.lose("closed")
-    assert [call.is_declined for call in calls] == [True, False, False, True]
+    assert [call.is_declined for call in calls] == [True, False, False, True, True]
     assert all(call.has_sent for call in calls)
 
 

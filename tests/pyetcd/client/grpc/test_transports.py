@@ -17,10 +17,13 @@ from pyetcd.client.grpc.protocol import Call, GrpcConnection
 from pyetcd.client.transport import CONTINUE_SECONDS
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import keep_alive
+from pyetcd.protocol.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.protocol.messages.message import PREFIX_BYTES, prefixed
 from pyetcd.protocol.messages.rpc import (
     PutRequest,
     PutResponse,
+    RangeRequest,
+    RangeResponse,
     ResponseHeader,
     WatchRequest,
     WatchResponse,
@@ -372,3 +375,21 @@ async def test_idle_connection_is_checked_before_a_write(
             asyncio.get_running_loop().call_soon(old.stream.eof_received)
         assert await put(gateway) == PUT
     assert [len(peer.headers) for peer in server.peers] == [1, 1]
+
+
+@virtual
+async def test_read_that_has_timed_out_at_every_member_is_not_repeated(
+    server: Server, connect: Connect
+) -> None:
+    server.handle = lambda *_: None
+    async with connect(URL, OTHER_URL) as gateway:
+        with pytest.raises(Unavailable):
+            await gateway.call(RangeRequest(b"k"), RangeResponse)
+    assert server.calls == ["Range"] * 2
+
+
+@virtual
+async def test_download_opens_at_its_first_message(server: Server, connect: Connect) -> None:
+    server.handle = Peer.begin
+    async with connect(URL) as gateway:
+        (await asyncio.wait_for(gateway.open(SnapshotRequest(), SnapshotResponse), 1)).close()

@@ -507,7 +507,33 @@ async def test_lost_lock_is_not_held_again_when_the_program_clears_the_event() -
 
 
 @virtual
-async def test_forked_child_does_not_hold_its_parents_lock(monkeypatch) -> None:
-    async with Lock(FakeCluster().client(), "l") as lock:
-        monkeypatch.setattr("pyetcd.client.forks.Origin.is_inherited", True)
-        assert not lock.held
+async def test_lost_lock_can_be_acquired_again() -> None:
+    cluster = FakeCluster()
+    lock = Lock(cluster.client(), "l")
+    for _ in range(2):
+        async with lock:
+            assert lock.held
+            cluster.remove(*cluster.nodes)
+            await lock.lost.wait()
+
+
+@pytest.mark.parametrize("first_use", ["held", "release", "acquire"])
+@virtual
+async def test_forked_child_neither_holds_nor_releases_its_parents_lock(
+    monkeypatch, first_use
+) -> None:
+    cluster = FakeCluster()
+    async with Lock(client := cluster.client(), "l") as lock:
+        waiter = asyncio.create_task(Lock(client, "l").acquire())
+        await asyncio.sleep(1)
+        keys, parents_event = [*cluster.nodes], lock.lost
+        monkeypatch.setattr("pyetcd.client.forks._generation", -1)
+        if first_use != "held":
+            with suppress(TimeoutError):
+                await asyncio.wait_for(getattr(lock, first_use)(), 1)
+        assert (lock.held, lock.lost.is_set()) == (False, first_use != "acquire")
+        waiter.cancel()
+        with pytest.raises(RuntimeError, match="was forked"):
+            await waiter
+    assert ([*cluster.nodes], parents_event.is_set()) == (keys, False)
+    monkeypatch.undo()

@@ -235,3 +235,21 @@ def test_lock_is_acquired_although_the_response_about_its_lease_is_late(slow_req
         task = program.loop.create_task(work())
         assert site.within(4.5, task.done)
         assert task.result()
+
+
+@pytest.mark.parametrize("recreates", [False, True])
+def test_holder_notices_a_deletion_among_the_changes_before_its_watch(
+    site: EtcdSite, watches: Watches, recreates: bool
+):
+    async def interfere() -> None:
+        kvs = (await program.client.get_prefix(f"{NAME}/", sort_by="create_revision")).kvs
+        await program.client.put(kvs[-1].key, "")
+        await program.client.delete(kvs[-1].key)
+        if recreates:
+            await program.client.put(kvs[-1].key, "")
+
+    watches.delay_seconds = 0.5
+    program, holder = site.holder()
+    assert site.within(1, lambda: watches.count)
+    program.machine.start("interfering", interfere())
+    assert site.within(0.6, lambda: not holder.holds)

@@ -7,6 +7,7 @@ from itertools import permutations, product
 import pytest
 
 from pyetcd.client import LeaseLost, Refused, Unavailable
+from pyetcd.client.errors import Closed
 from tests.locks.sites import NAME, ExistingLeaseProgram, GatewayProgram, V3Program, etcd_site
 
 pytestmark = pytest.mark.slow
@@ -178,6 +179,7 @@ def test_key_that_a_former_holder_recreates_on_a_shared_lease_is_deleted():
         attempt, (kv,) = scene.attempt(), scene.queue()
         scene.call("delete", kv.key)
         assert site.within(1, attempt.task.done)
+        assert not attempt.holds
         scene.call("put", f"{kv.key}0", "of another candidate")
         for faults in ([], [dropped, unsent], []):
             scene.faults.update({CHECK: [*faults], LEAVE: [*faults]})
@@ -307,10 +309,48 @@ def test_registration_restores_its_key_but_never_touches_that_of_a_successor(pla
         assert (scene.queue(), scene.call("lease_list")) == ((kv,), (kv.lease,))
         assert scene.call("lease_time_to_live", kv.lease).ttl_seconds == 4
         scene.call(method, key if method == "delete" else kv.lease)
-        scene.site.run(2.1)
+        scene.site.run(0.9)
+        assert scene.queue() == ()  # A program that keeps losing its key does not spin.
+        scene.site.run(1.2)
     assert scene.call("get_value", key) == b"v"
+    assert len(scene.sent[CHECK]) < 20
+    assert all(request.repeatable for request in scene.sent[""] if "put" in request.target)
     scene.call("put", key, "successor")
     scene.site.run(2.1)
     task.cancel()
     assert scene.site.within(0.1, task.done)
     assert (scene.call("get_value", key), scene.call("lease_list")) == (b"successor", ())
+
+
+BLOCKS = [("lock", NAME), ("register", f"{NAME}/web", "")]
+
+
+@pytest.mark.parametrize(("block", "fault"), [*product(BLOCKS, [unsent, denied])])
+def test_block_does_not_run_without_a_lease(plain_scene, block, fault):
+    plain_scene.faults[""] = [fault]
+    task, entered = plain_scene.enter(*block)
+    assert isinstance(task.exception(), Unavailable | Refused)
+    assert (entered, plain_scene.queue()) == ([], ())
+
+
+def test_closing_is_a_loss_only_for_a_block_that_has_begun(plain_scene):
+    scene = plain_scene
+    tasks = [scene.enter("lock", NAME)[0] for _ in range(2)]
+    scene.faults[""] = [hung]
+    tasks.append(scene.enter("register", f"{NAME}/web", "")[0])
+    scene.program.machine.start("closing", scene.program.client.close())
+    scene.site.run(0.1)
+    assert [type(task.exception()) for task in tasks] == [LeaseLost, Closed, Closed]
+    assert scene.queue() == ()
+
+
+def test_sweep_continues_in_the_last_second_of_a_lease(plain_scene):
+    scene, lease = plain_scene, plain_scene.call("lease_grant", 2)
+    task, (lock,) = scene.enter("lock", NAME, lease=lease)
+    scene.call("delete", lock.key)
+    scene.site.run(1.7)
+    assert isinstance(task.exception(), LeaseLost)
+    scene.call("lease_renew", lease)
+    scene.call("put", lock.key, "", lease=lease)
+    scene.site.run(1)
+    assert scene.queue() == ()

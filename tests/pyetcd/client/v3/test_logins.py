@@ -5,6 +5,7 @@ import json
 import ssl
 from contextlib import suppress
 from itertools import product
+from unittest.mock import Mock
 
 import pytest
 
@@ -56,7 +57,7 @@ class Member(Endpoints):
             self.tokens.append(token)
             if self.errors:
                 return refusal(self.errors.pop(0))
-            return Answer(200, b"", messages=()) if request.streams else Answer(200, b"", code=0)
+            return Answer(200, b"", lines=Mock()) if request.streams else Answer(200, b"", code=0)
         assert (request.message.name, request.message.password) == self.credentials
         assert (token, request.secret) == ("", True)
         if self.login_faults:

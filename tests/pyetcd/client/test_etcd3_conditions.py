@@ -6,6 +6,8 @@ from itertools import product
 import pytest
 
 from pyetcd.client import Compare, etcd3
+from pyetcd.client.etcd3 import exceptions
+from pyetcd.client.v3.watch_connection import CannotResume
 from tests.pyetcd.other_writes import NEW, OLD, SEQUENCES, write_all
 
 pytestmark = pytest.mark.slow
@@ -79,10 +81,38 @@ def test_lock_neither_claims_nor_deletes_a_key_that_has_changed(etcd, client, na
         assert etcd.client.get(key) == theirs
 
 
-def test_expired_holder_cannot_affect_its_successor(etcd, client):
-    first, second = client.lock("job", 60), client.lock("job", 600)
+def test_expired_holder_cannot_affect_its_successor(etcd, client, reseed):
+    reseed()
+    first = client.lock("job", 60)
+    reseed()
+    second = client.lock("job", 600)
     assert (first.acquire(0), second.acquire(0), second.release()) == (True, False, False)
     etcd.advance(61)
     assert second.acquire(0)
     assert (first.is_acquired(), first.release(), first.acquire(0)) == (False, False, False)
     assert (second.is_acquired(), etcd.client.lease_list()) == (True, (second.lease.id,))
+
+
+@pytest.mark.parametrize("outcome", ["event", "timeout", "compacted", "restored", "disconnected"])
+def test_waiter_acquires_a_lock_only_by_creating_its_key(etcd, client, monkeypatch, outcome):
+    def watch_once(key, _timeout, start_revision):
+        assert start_revision == etcd.client.get_prefix("").revision + 1
+        waits.append(key)
+        if len(waits) == 2:
+            holder.release()
+        if outcome != "event":
+            raise errors.get(outcome, exceptions.ConnectionFailedError()) from cause
+
+    errors = {
+        "timeout": exceptions.WatchTimedOut(),
+        "compacted": exceptions.RevisionCompactedError(1),
+    }
+    cause = CannotResume() if outcome == "restored" else None
+    waits, waiter = [], client.lock("job")
+    monkeypatch.setattr(client, "watch_once", watch_once)
+    with client.lock("job") as holder:
+        if outcome == "disconnected":
+            with pytest.raises(exceptions.ConnectionFailedError):
+                waiter.acquire(None)
+        else:
+            assert (waiter.acquire(600), waiter.is_acquired(), len(waits)) == (True, True, 2)

@@ -125,11 +125,16 @@ async def test_redirect_repeats_the_request_unless_it_is_303(servers: Servers, s
     assert servers.requests[1].endswith(end)
 
 
-async def test_password_follows_redirects_only_on_the_same_server(servers: Servers) -> None:
-    other = await servers.serve(OK)
-    url = await servers.serve(redirect(307, "/next"), redirect(307, other))
-    await put(with_login(url))
-    assert [LOGIN in request for request in servers.requests] == [True, True, False]
+@pytest.mark.parametrize("other", ["a.test:81", "b.test", "b.a.test", "a.test.b.test"])
+@pytest.mark.parametrize("is_in_url", [False, True])
+async def test_password_follows_redirects_only_on_the_same_server(
+    servers: Servers, other: str, is_in_url: bool
+) -> None:
+    locations = "/next", f"http://{other}/", "/last"
+    proxy = await servers.serve(*(redirect(307, location) for location in locations), OK)
+    url, headers = ("u:p@a.test", {}) if is_in_url else ("a.test", {"Authorization": "Basic dTpw"})
+    async with fetch("GET", f"http://{url}/", headers, proxy=proxy):
+        assert [LOGIN in request for request in servers.requests] == [True, True, False, False]
 
 
 @pytest.mark.parametrize(("login", "encoded"), [("u", "dTo="), (":p", "OnA="), (":%FF", "Ov8=")])

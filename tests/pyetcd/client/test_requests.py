@@ -1,15 +1,30 @@
 """Each call of a v3 client sends exactly the request that it stands for, and a write only once."""
 
+import asyncio
+from collections.abc import Iterator
+from contextlib import suppress
 from itertools import product
 from unittest.mock import call
 
 import pytest
 
-from pyetcd.client import Client, Compare, Delete, Get, Put, Txn, Unavailable, etcd3
+from pyetcd.client import (
+    Client,
+    ClientError,
+    Compare,
+    Delete,
+    Get,
+    Put,
+    Refused,
+    Txn,
+    Unavailable,
+    etcd3,
+)
 from pyetcd.client.connections import Connections
 from pyetcd.client.errors import Attempt
 from pyetcd.client.request import Answer
 from pyetcd.client.transport import NoAnswer
+from pyetcd.protocol import v3_errors
 from pyetcd.protocol.messages import auth, cluster, history, lease, maintenance, rpc
 from pyetcd.protocol.messages import auth_service as users
 from pyetcd.protocol.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
@@ -134,11 +149,15 @@ class Network:
 
     def __init__(self) -> None:
         self.requests, self.responses = [], []
+        # If set, what comes instead of a lost response
+        self.rejection = None
 
     async def exchange(self, endpoint, _url, request, *_):
         self.requests.append(request)
         if self.responses:
             return Answer(200, self.responses.pop(0).encode(), code=0), ""
+        if self.rejection:
+            return self.rejection, ""
         raise NoAnswer(Attempt(endpoint, "reset"))
 
     def send(self, client, made):
@@ -175,6 +194,81 @@ def test_call_sends_its_request_once(network, connect, calls, is_repeatable):
             request = network.send(client, made)
             assert (request.message, request.repeatable) == (expected, is_repeatable), made
             assert request.secret == (made[0] in ("user_add", "user_passwd")), made
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("connect", "tables"),
+    [
+        (Client, [v3_writes, v3_administration, v3_reads]),
+        (etcd3.client, [etcd3_writes, etcd3_reads]),
+    ],
+)
+def test_no_call_ignores_or_repeats_a_rejection(network, connect, tables):
+    calls = {made[0]: made for table in (*tables, shared_reads) for made, _ in reversed([*table()])}
+    errors = [row for row in vars(v3_errors).values() if isinstance(row, tuple)]
+    handled = set()
+    with connect(URL) as client:
+        for (code, reason), (name, arguments, options) in product(errors, calls.values()):
+            network.rejection = Answer(v3_errors.http_status(code), b"", code=code, reason=reason)
+            network.requests.clear()
+            with suppress(ClientError, etcd3.exceptions.Etcd3Exception, etcd3.exceptions.RpcError):
+                if isinstance(result := getattr(client, name)(*arguments, **options), Iterator):
+                    next(result, None)
+                handled.add((name, reason.removeprefix("etcdserver: ")))
+            assert len({request.target for request in network.requests}) == len(network.requests)
+    expected = {
+        ("lease_revoke", "requested lease not found"),
+        ("lease_grant", "lease already exists"),
+    }
+    assert handled == (expected if connect is Client else set())
+
+
+def test_deadline_leaves_exactly_the_writes_in_doubt(monkeypatch):
+    monkeypatch.setattr(Connections, "exchange", lambda *_: asyncio.Event().wait())
+    with Client(URL) as client:
+        view = client.with_deadline(1e-9)
+        for table in (v3_writes, v3_administration, v3_reads):
+            for (name, arguments, options), _ in table():
+                with pytest.raises(Unavailable) as raised:
+                    list(getattr(view, name)(*arguments, **options))
+                assert raised.value.maybe_done == (table is not v3_reads), name
+
+
+@pytest.mark.slow
+def test_recipes_never_decide_on_a_stale_read(etcd, monkeypatch):
+    def record(transport, endpoint, url, request, *arguments):
+        sent.append(request.as_json().body)
+        return exchange(transport, endpoint, url, request, *arguments)
+
+    def copy(stm):
+        stm.put("b", repr((found := stm.get("a"), stm.get("b"))))
+        if found is None:
+            client.put("a", "a conflict")
+
+    sent, exchange, client = [], Connections.exchange, etcd.client
+    monkeypatch.setattr(Connections, "exchange", record)
+    with client.semaphore("s", 2, wait_seconds=60, ttl_seconds=600) as slot, client.observe("s"):
+        client.stm(copy, conditions=[slot.condition])
+    assert len([*client.scan_prefix("", page_size=1)]) == 2
+    with etcd3.client(etcd.url) as other, other.lock("l") as lock:
+        assert (lock.is_acquired(), other.lock("l").acquire(0)) == (True, False)
+    assert {b"serializable" in body for body in sent} == {False}
+
+
+@pytest.mark.parametrize("number", [2**64 + 7, True, 7.5])
+def test_number_that_a_message_cannot_carry_is_not_sent_as_another(network, number):
+    with Client(URL) as client:
+        for made in (
+            *(call.lease_revoke(number), call.put("k", "", lease=number)),
+            *(call.compact(number), call.member_remove(number)),
+            *[call.revert("k", number), call.lease_grant(number)] * (number is not True),
+        ):
+            with pytest.raises((Refused, TypeError, ValueError)):
+                network.send(client, made)
+        with pytest.raises((Refused, TypeError)):
+            client.txn([Compare("k", "version", "==", number)], [])
+    assert network.requests == []
 
 
 def test_view_sends_a_write_once_and_only_for_its_own_keys(network):

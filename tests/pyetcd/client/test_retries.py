@@ -95,6 +95,13 @@ def test_write_fails_over_only_after_an_error_that_proves_it_was_not_started(mon
         "there is no connection available",
         "raft proposal dropped",
     }
+    rejections = (
+        "not enough started",
+        "unhealthy cluster",
+        "corrupt cluster",
+        "no password user",
+        "bcrypt",
+    )
     others = {
         *(row[1] for row in vars(v3_errors).values() if isinstance(row, tuple)),
         "etcdserver: request timed out, possibly due to previous leader failure",
@@ -108,9 +115,30 @@ def test_write_fails_over_only_after_an_error_that_proves_it_was_not_started(mon
         answer = Answer(status, json.dumps({"message": message}).encode())
         monkeypatch.setitem(OUTCOMES, "error", answer)
         transport = Scripted("error")
-        with suppress(Unavailable):
+        is_known = message in proofs or any(text in message for text in rejections)
+        with nullcontext() if is_known else pytest.raises(Unavailable, match="may have been"):
             complete(Endpoints(URLS, transport=transport).send(WRITE))
         assert ("done" in transport.outcomes) == (message in proofs), message
+
+
+def test_status_alone_never_makes_a_write_fail_over(monkeypatch):
+    for status, body in product(range(400, 530), (b"", b"<html>")):
+        monkeypatch.setitem(OUTCOMES, "error", Answer(status, body))
+        transport = Scripted("error")
+        with nullcontext() if status < 500 else pytest.raises(Unavailable, match="may have been"):
+            complete(Endpoints(URLS, transport=transport).send(WRITE))
+        assert transport.outcomes == ["error"], status
+
+
+def test_write_follows_no_redirect_that_may_lead_to_its_result(monkeypatch):
+    paths = WRITE.target, f"{WRITE.target}/1", f"{WRITE.target}?done", "/error"
+    for status, path, method in product((301, 302, 303, 307, 308), paths, ("POST", "PUT", "GET")):
+        monkeypatch.setitem(OUTCOMES, "moved", Answer(status, b""))
+        transport = Scripted("moved", location=URLS[1] + path)
+        stops = method != "GET" and (status == 303 or (status == 302 and path != WRITE.target))
+        with pytest.raises(Unavailable, match="may have been") if stops else nullcontext():
+            complete(Endpoints(URLS, transport=transport).send(WRITE._replace(method=method)))
+        assert len(transport.sent) == 2 - stops
 
 
 def test_password_follows_a_redirect_only_to_an_endpoint():

@@ -221,6 +221,31 @@ def test_write_waits_until_a_proxy_has_accepted_its_headers(is_proxy: bool) -> N
     assert not pair.client.changed
 
 
+@pytest.mark.parametrize("end", ["cancelled", "reset", "rejected", "lost"])
+@pytest.mark.parametrize("is_proxy", [False, True])
+def test_write_that_has_ended_unsent_stays_unsent(end: str, is_proxy: bool) -> None:
+    """It waits either for a proxy to accept its headers, or for credit."""
+    pair = Pair(INITIAL_WINDOW_SIZE=100)
+    _, stream = pair.start()
+    pair.server.send_headers(stream, GRPC + [("server", "nginx")] * is_proxy, end_stream=True)
+    pair.talk()
+    call, client = Call(HEADERS, bytes(1 if is_proxy else 200)), pair.client
+    call.is_write = True
+    client.start(call)
+    if end == "cancelled":
+        client.cancel(call)
+    elif end == "lost":
+        client.lose("closed")
+    elif end == "reset":
+        client.receive(frame(frames.RST_STREAM, 0, call.id, number(frames.INTERNAL_ERROR)))
+    else:
+        client.receive(frames.header_frames(frames.END_STREAM, call.id, b"\x8e"))  # Status 500
+    client.pop_output()
+    client.receive(frame(frames.SETTINGS, frames.ACK, frames.CONNECTION, b""))
+    client.receive(frame(frames.WINDOW_UPDATE, 0, call.id, number(1000)))
+    assert (call.is_over, call.has_sent, client.output) == (True, False, [])
+
+
 def test_streams_are_released_however_a_call_ends() -> None:
     pair = Pair(INITIAL_WINDOW_SIZE=10)
     calls = [pair.start(is_open=True)[0] for _ in range(3)] + [pair.start(bytes(100))[0]]

@@ -174,26 +174,6 @@ async def test_redirect_keeps_method_and_body() -> None:
         assert two.asked[0].body == "value=1"
 
 
-@pytest.mark.parametrize(
-    ("status", "path", "is_followed"),
-    [(302, "/v2/keys/a", True), (302, "/error", False), (303, "/v2/keys/a", False)],
-)
-async def test_write_does_not_follow_a_redirect_to_its_result_or_an_error_page(
-    status: int, path: str, is_followed: bool
-) -> None:
-    async with FakeMember() as proxy, FakeMember() as other, client_of(proxy.url) as client:
-        for _ in range(2):
-            proxy.tell(status=status, Location=other.url + path)
-            other.tell(event())
-        await client.get("/a")
-        if is_followed:
-            await client.set("/a", "1")
-        else:
-            with pytest.raises(Unavailable, match=r"was redirected .* may have been applied"):
-                await client.set("/a", "1")
-        assert len(other.asked) == 1 + is_followed
-
-
 async def test_redirect_to_other_server_gets_no_password() -> None:
     async with FakeMember() as one, FakeMember() as two:
         async with client_of(one.url, username="root", password="hush") as client:

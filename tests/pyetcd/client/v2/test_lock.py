@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from itertools import permutations
 
@@ -10,8 +10,8 @@ import pytest
 
 from pyetcd.client.renewal import MAX_HOLDER_WATCHES
 from pyetcd.client.transport import NoAnswer
-from pyetcd.client.v2 import Attempt, Election, Lock, LockLost, Unavailable
-from pyetcd.protocol.v2_errors import EventIndexCleared
+from pyetcd.client.v2 import Attempt, Election, Lock, LockLost, NotEtcd, Refused, Unavailable
+from pyetcd.protocol.v2_errors import BY_CODE, EventIndexCleared
 from tests.pyetcd.client.v2.fake_cluster import FakeCluster, State, cancel, now
 from tests.support.virtual_time import virtual
 
@@ -537,3 +537,37 @@ async def test_forked_child_neither_holds_nor_releases_its_parents_lock(
             await waiter
     assert ([*cluster.nodes], parents_event.is_set()) == (keys, False)
     monkeypatch.undo()
+
+
+@pytest.mark.parametrize("failing", ["put", "get", "refresh", "delete"])
+@pytest.mark.parametrize("error", [BY_CODE[110](""), BY_CODE[300](""), Refused(401), NotEtcd()])
+@virtual
+async def test_rejected_step_never_counts_as_done(failing: str, error: Exception) -> None:
+    async def reject(call: str) -> None:
+        if call in (failing, "wait"):
+            raise error.with_traceback(None)
+
+    async def block_reads(call: str) -> None:
+        await delay("get", 99)(call)
+        await reject(call)
+
+    cluster = FakeCluster()
+    lock, cluster.before = Lock(cluster.client(), "l", ttl_seconds=4), reject
+    with nullcontext() if failing == "refresh" else pytest.raises(type(error)):
+        async with lock:
+            assert failing in ("refresh", "delete")
+            cluster.before = block_reads  # Only the refreshes can reveal an expiry.
+            await asyncio.sleep(4.01)
+            assert lock.held == bool(cluster.nodes) == (failing == "delete")
+    assert (lock.held, bool(cluster.nodes)) == (False, failing == "delete")
+
+
+@virtual
+async def test_programs_with_the_same_seed_exclude_each_other(reseed) -> None:
+    cluster = FakeCluster()
+    reseed()
+    async with Lock(cluster.client(), "l") as lock:
+        reseed()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(Lock(cluster.client(), "l").acquire(), 1)
+        assert lock.held

@@ -1,7 +1,9 @@
 """`from_environment` connects and logs in as pyetcdctl does."""
 
 import os
+from itertools import product
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -111,6 +113,16 @@ async def test_dns_discovery_works_inside_an_event_loop(monkeypatch) -> None:
     monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV", "test")
     monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV_NAME", "a")
     assert repr(AsyncClient.from_environment()).endswith(" http://a2.test:1, http://a1.test:1>")
+
+
+@pytest.mark.parametrize("schemes", [*product(("http", "https"), repeat=2)])
+def test_secure_discovery_never_yields_a_plain_endpoint(monkeypatch, schemes) -> None:
+    urls = Ranked(f"{scheme}://a.test:{port}" for port, scheme in enumerate(schemes, 1))
+    monkeypatch.setattr("pyetcd.client.v2.discover", AsyncMock(return_value=urls))
+    settings, warnings = ConnectionSettings(discovery_srv="test", insecure_discovery=False), []
+    found = settings.find_endpoints(["default"], warnings.append)
+    assert [*found] == [url for url in urls if url.startswith("https")]
+    assert len(warnings) == schemes.count("http")
 
 
 @pytest.mark.slow

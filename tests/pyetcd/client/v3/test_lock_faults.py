@@ -3,11 +3,13 @@
 import asyncio
 from collections import defaultdict
 from itertools import permutations, product
+from unittest.mock import AsyncMock
 
 import pytest
 
 from pyetcd.client import LeaseLost, Refused, Unavailable
 from pyetcd.client.errors import Closed
+from pyetcd.client.v3.watch_connection import WatchConnection
 from tests.locks.sites import NAME, ExistingLeaseProgram, GatewayProgram, V3Program, etcd_site
 
 pytestmark = pytest.mark.slow
@@ -354,3 +356,60 @@ def test_sweep_continues_in_the_last_second_of_a_lease(plain_scene):
     scene.call("put", lock.key, "", lease=lease)
     scene.site.run(1)
     assert scene.queue() == ()
+
+
+@pytest.mark.parametrize("watch_error", [None, Refused(403), Unavailable(())])
+@pytest.mark.parametrize("seconds", [0, 0.5])
+def test_holder_whose_key_is_recreated_loses_the_lock(monkeypatch, watch_error, seconds):
+    if watch_error:
+        monkeypatch.setattr(WatchConnection, "open", AsyncMock(side_effect=watch_error))
+    with etcd_site(V3Program) as site:
+        scene = Scene(site, ttl_seconds=4)
+        attempt, (kv,) = scene.attempt(), scene.queue()
+        site.run(seconds)
+        scene.faults[LEAVE] = [late]
+        scene.call("delete", kv.key)
+        scene.call("put", kv.key, "", lease=kv.lease)
+        assert site.within(1.3, lambda: not attempt.holds)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_leaving_deletes_no_key_of_another_candidate(scene, is_lost):
+    attempt, (kv,) = scene.attempt(), scene.queue()
+    for key in (others := [kv.key[:-1], f"{kv.key}0"]):
+        scene.call("put", key, "")
+    if is_lost:
+        scene.call("delete", kv.key)
+    attempt.release()
+    scene.site.run(1)
+    assert [other.key for other in scene.queue()] == others
+
+
+def test_attempts_with_the_same_seed_exclude_each_other(scene, reseed):
+    attempts = []
+    for _ in range(2):
+        reseed()
+        attempts.append(scene.attempt())
+    assert [attempt.holds for attempt in attempts] == [True, False]
+
+
+@pytest.mark.parametrize("waits", [False, True])
+def test_block_never_runs_if_a_read_of_the_queue_is_rejected(scene, waits):
+    scene.call("put", f"{NAME}/holder", "")
+    scene.call("put", f"{NAME}/waiter", "")
+    scene.faults[READ] = [lambda send: send()] * waits + [denied]
+    attempt = scene.attempt()
+    scene.call("delete", f"{NAME}/waiter")
+    assert scene.site.within(1, attempt.task.done)
+    assert (type(attempt.error), attempt.held) == (Refused, None)
+
+
+def test_waiters_of_one_client_each_follow_their_own_semaphore_and_limit(plain_scene):
+    scene = plain_scene
+    for key in ("a/1", "a/2", "a/3", "b/1", "b/2"):
+        scene.call("put", key, "")
+    waiters = [scene.enter("semaphore", *slot)[1] for slot in (("a", 2), ("a", 4), ("b", 2))]
+    for key, expected in (("a/1", [0, 1, 0]), ("b/2", [0, 1, 1]), ("a/3", [1, 1, 1])):
+        scene.call("delete", key)
+        scene.site.run(0.1)
+        assert [*map(len, waiters)] == expected

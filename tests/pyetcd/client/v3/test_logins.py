@@ -16,6 +16,7 @@ from pyetcd.client.transport import NEEDS_LEADER
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.namespace import Limited, Namespace
 from pyetcd.ctl.local_ui.logins import Logins
+from pyetcd.protocol import v3_errors
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.auth_service import AuthenticateRequest, AuthenticateResponse
 from pyetcd.protocol.messages.maintenance import StatusRequest, StatusResponse
@@ -95,6 +96,24 @@ async def test_user_with_a_password_never_runs_as_the_user_of_the_certificate(fa
         await asyncio.gather(first(member.gateway), second(member.gateway), return_exceptions=True)
         await first(member.gateway)
         assert [*map(bool, member.tokens)] == [True] * (3 - failures)
+
+
+async def test_only_disabled_authentication_lets_a_request_continue_after_a_rejected_login():
+    for code, reason in (row for row in vars(v3_errors).values() if isinstance(row, tuple)):
+        member = Member()
+        member.login_faults = [Answer(v3_errors.http_status(code), b"", code=code, reason=reason)]
+        with suppress(Refused):
+            await put(member.gateway)
+        assert member.tokens == [""] * reason.endswith("authentication is not enabled"), reason
+
+
+async def test_write_is_repeated_with_a_new_token_only_if_the_old_one_was_rejected():
+    for _, reason in (row for row in vars(v3_errors).values() if isinstance(row, tuple)):
+        member, error = Member(), reason.removeprefix("etcdserver: ")
+        member.errors = [error]
+        with suppress(Refused):
+            await put(member.gateway)
+        assert member.tokens == (["1", "2"] if error in STALE else ["1"]), reason
 
 
 async def test_only_a_status_request_is_sent_before_the_first_login():

@@ -283,3 +283,21 @@ async def test_declined_call_is_not_sent_again_after_closing(monkeypatch, iterat
         await read
     await closing
     assert (cluster.calls, cluster.open_peers) == (["Range"], [])
+
+
+@pytest.mark.parametrize("successor", ["refused", "only HTTP/1.1", "working"])
+@virtual
+async def test_fate_of_a_later_connection_does_not_change_that_of_a_sent_write(
+    monkeypatch, successor
+):
+    async with (cluster := Cluster(monkeypatch)).connect("asyncio", URL) as gateway:
+        cluster.handle = grpc_faults()["'silence'"]
+        first = asyncio.create_task(cluster.put(gateway))
+        await asyncio.sleep(1)
+        cluster.handle = Peer.respond
+        if successor == "refused":
+            cluster.connect_error = ConnectionRefusedError()
+        elif successor != "working":
+            cluster.handle_probe = respond_with((":status", "404"))
+        expected = ("failed", 0) if successor == "refused" else ("done", 1)
+        assert (await cluster.put(gateway), (await first)[0]) == (expected, "in doubt")

@@ -116,3 +116,18 @@ def test_waiter_acquires_a_lock_only_by_creating_its_key(etcd, client, monkeypat
                 waiter.acquire(None)
         else:
             assert (waiter.acquire(600), waiter.is_acquired(), len(waits)) == (True, True, 2)
+
+
+def test_lease_of_a_lock_reports_its_time_and_is_never_revived(etcd, client):
+    with client.lock("job", 1000) as lock:
+        lease = lock.lease
+        for _ in range(2):
+            etcd.advance(600)
+            assert 0 < lease.remaining_ttl < 500
+            assert (lease.granted_ttl, lease.keys, lock.refresh()[0].TTL) == (
+                1000,
+                [b"/locks/job"],
+                1000,
+            )
+        lease.revoke()
+        assert (lock.refresh()[0].TTL, lease.remaining_ttl, lock.is_acquired()) == (0, -1, False)

@@ -271,6 +271,43 @@ def test_number_that_a_message_cannot_carry_is_not_sent_as_another(network, numb
     assert network.requests == []
 
 
+@pytest.mark.parametrize("container", [list, iter])
+def test_long_transaction_keeps_every_part_in_order(network, container):
+    """It is for the server to reject a transaction that is too long."""
+    numbers, build = range(150, -2, -1), etcd3.Transactions
+    compare = [equals("VERSION", version=number) for number in numbers]
+    deletions = [deletion(KEY)] * len(numbers)
+    conditions = [Compare("k", "version", "==", number) for number in numbers]
+    with Client(URL) as client, etcd3.client(URL) as other:
+        for target, method, tests, delete in (
+            (client, call.txn, conditions, Delete("k")),
+            (
+                other,
+                call.transaction,
+                [build.version("k") == number for number in numbers],
+                build.delete("k"),
+            ),
+        ):
+            branch = [delete] * len(numbers)
+            sent = network.send(target, method(*map(container, (tests, branch, branch))))
+            assert sent.message == rpc.TxnRequest(compare, deletions, deletions)
+
+        keys = [b"%d" % number for number in numbers]
+        missing = rpc.ResponseOp(response_range=rpc.RangeResponse())
+        network.responses = [
+            rpc.TxnResponse(rpc.ResponseHeader(revision=3), True, [missing])
+        ] * len(keys)
+        made = call.stm(
+            lambda stm: [stm.get(key) or stm.delete(key) for key in keys],
+            conditions=container(conditions),
+        )
+        commit = network.send(client, made).message
+        assert commit.compare == compare + [
+            equals("MOD", (key, b""), mod_revision=0) for key in keys
+        ]
+        assert commit.success == [deletion((key, b"")) for key in keys]
+
+
 def test_view_sends_a_write_once_and_only_for_its_own_keys(network):
     with Client(URL) as client:
         view = client.namespace("a/").with_deadline(60).namespace("b/")

@@ -6,11 +6,12 @@ from itertools import product
 
 import pytest
 
+from pyetcd.client import v2
 from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.errors import Attempt, BadSetting, Closed, Unavailable
 from pyetcd.client.exchange import complete
 from pyetcd.client.request import Answer, EndpointRequest
-from pyetcd.client.transport import EXPECT, NEEDS_LEADER, NoAnswer
+from pyetcd.client.transport import EXPECT, NEEDS_LEADER, NoAnswer, NoSignOfLife
 from pyetcd.protocol import v3_errors
 
 URLS = Ranked(["http://a:1", "http://b:1"])
@@ -29,6 +30,7 @@ FINAL = {
 }
 NOT_EXECUTED = {
     "refused": NoAnswer(Attempt("", "refused", unreachable=True, unsent=True)),
+    "silent": NoSignOfLife(Attempt("", "timeout", unsent=True)),
     "no leader": error(503, "no leader"),
     "moved": Answer(307, b""),
 }
@@ -47,7 +49,7 @@ LEARNER = {"learner": error(400, "rpc not supported for learner")}
 class Scripted:
     """A transport whose attempts have the given outcomes, and succeed after that."""
 
-    def __init__(self, *script: str, location: str = "") -> None:
+    def __init__(self, *script: str, location: str | None = None) -> None:
         self.script, self.location = iter(script), location
         self.outcomes, self.sent = [], []
 
@@ -57,7 +59,7 @@ class Scripted:
         self.outcomes.append(name := next(self.script, "done"))
         if isinstance(outcome := (OUTCOMES | LEARNER)[name], Exception):
             raise type(outcome)(outcome.attempt)
-        return outcome, self.location or url
+        return outcome, url if self.location is None else self.location
 
 
 @pytest.mark.slow
@@ -141,6 +143,26 @@ def test_write_follows_no_redirect_that_may_lead_to_its_result(monkeypatch):
         assert len(transport.sent) == 2 - stops
 
 
+@pytest.mark.parametrize("location", ["", "ftp://a:1/", "http://c:1/", "/loop"])
+def test_write_whose_redirect_cannot_be_followed_does_not_fail_over(location):
+    transport = Scripted(*["moved"] * 99, location=location)
+    with pytest.raises(Unavailable, match="may have been applied"):
+        complete(Endpoints(URLS, transport=transport).send(WRITE._replace(secret=True)))
+    assert all(url.startswith(URLS[0]) for url, _ in transport.sent)
+
+
+@pytest.mark.parametrize("url", [*URLS, "http://a:10", "http://c:1"])
+def test_request_to_one_address_is_sent_once_and_has_the_password_only_for_an_endpoint(url):
+    for outcome in UNKNOWN:
+        endpoints = Endpoints(URLS, transport=(transport := Scripted(outcome)))
+        endpoints.authorization = "token"
+        with suppress(Unavailable):
+            complete(endpoints.ask(url, WRITE))
+        assert transport.sent == [
+            (url + WRITE.target, {"Authorization": "token"} if url in URLS else {})
+        ]
+
+
 def test_password_follows_a_redirect_only_to_an_endpoint():
     others = ["http://a:10", "http://a:1@c:1", "https://a:1", "http://c:1/http://a:1"]
     for base, is_secret, is_anonymous in product([*URLS, *others], (False, True), (False, True)):
@@ -154,14 +176,16 @@ def test_password_follows_a_redirect_only_to_an_endpoint():
         assert has_token == expected, base
 
 
-def test_new_endpoints_never_downgrade_a_password_to_plain_text():
+def test_new_endpoints_never_downgrade_a_password_to_plain_text(monkeypatch):
     lists = [*product(("http://a:1", "https://a:1"), ("http://b:1", "https://b:1"))]
     for old, new, user in product(lists, lists, ("", "alice")):
-        endpoints = Endpoints(old, username=user, transport=Scripted())
+        members = {"members": [{"clientURLs": [url, "unix:///run/etcd"]} for url in new]}
+        monkeypatch.setitem(OUTCOMES, "done", Answer(200, json.dumps(members).encode()))
+        client = v2.Client(old, username=user, transport=Scripted())
         allowed = {*new} & {*old} if user and old == lists[-1] else {*new}
         with nullcontext() if allowed else pytest.raises(BadSetting):
-            endpoints.replace(new)
-        assert {*endpoints.urls} == (allowed or {*old})
+            complete(client.sync())
+        assert {*client.endpoints} == (allowed or {*old})
 
 
 @pytest.mark.parametrize("prefers_leader", [False, True])

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pyetcd.client.v2 import Client, NoEndpoints, NotEtcd, Refused, Unavailable
-from pyetcd.protocol.v2_errors import KeyNotFound
+from pyetcd.protocol.v2_errors import BY_CODE
 from tests.pyetcd.client.v2.fake_member import FakeMember, event, member
 
 pytestmark = pytest.mark.asyncio
@@ -71,6 +71,12 @@ async def test_key_call_sends_the_query_and_form_that_etcd_expects(
         assert server.targets == [target]
         assert server.asked[0].body == body
         assert answer.etcd_index == 77
+        for code, status in ((100, 404), (101, 412), (105, 412), (108, 403), (110, 401)):
+            server.tell({"errorCode": code, "cause": "/a", "index": 3}, status=status)
+            with pytest.raises(BY_CODE[code]) as caught:
+                await call(client)
+            assert (caught.value.cause, caught.value.index) == ("/a", 3)
+        assert server.targets == [target] * 6
 
 
 @pytest.mark.slow
@@ -84,15 +90,6 @@ async def test_every_condition_is_sent_even_if_it_is_empty_or_zero() -> None:
             fields["prevExist"] = "true" if call == client.refresh else None
             query = [f"{name}={given}" for name, given in fields.items() if given is not None]
             assert server.targets[-1].partition("?")[2] == "&".join(sorted(query))
-
-
-async def test_key_call_raises_the_exception_for_its_error_code() -> None:
-    async with FakeMember() as server, Client([server.url]) as client:
-        body = {"errorCode": 100, "message": "Key not found", "cause": "/a", "index": 3}
-        server.tell(body, status=404)
-        with pytest.raises(KeyNotFound) as caught:
-            await client.get("/a")
-    assert (caught.value.cause, caught.value.index) == ("/a", 3)
 
 
 async def test_non_string_value_raises_type_error() -> None:

@@ -571,3 +571,12 @@ async def test_programs_with_the_same_seed_exclude_each_other(reseed) -> None:
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(Lock(cluster.client(), "l").acquire(), 1)
         assert lock.held
+
+
+@pytest.mark.parametrize("error", [BY_CODE[110](""), Refused(401), Unavailable(())])
+@virtual
+async def test_failed_read_does_not_mean_that_there_is_no_leader(error: Exception) -> None:
+    cluster = FakeCluster()
+    cluster.before = fail_once("get", error)
+    with pytest.raises(type(error)):
+        await Election(cluster.client(), "e").leader()

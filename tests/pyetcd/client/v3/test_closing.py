@@ -221,3 +221,24 @@ sys.modules["pyetcd.client.v3.loop_thread"]._CLOSE_SECONDS = 60
     result = subprocess.run([sys.executable, "-c", program, etcd.url], capture_output=True)
     assert (result.stdout, result.stderr) == (b"2 None 1\n", b"")
     assert etcd.client.count_prefix("") == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("end", ["closed", "revoked"])
+@pytest.mark.parametrize("fails", [False, True])
+def test_blocking_block_reports_its_loss_unless_it_has_raised(
+    etcd: Server, end: str, fails: bool
+) -> None:
+    def work(name: str, *arguments: object) -> None:
+        with Client(etcd.url) as client, getattr(client, name)(*arguments, ttl_seconds=600) as held:
+            if end == "closed":
+                client.close()
+                assert not held.is_held
+            else:
+                etcd.client.lease_revoke(getattr(held, "lease", held))
+            if fails:
+                raise ZeroDivisionError
+
+    for block in (["lease"], ["lock", "a"], ["semaphore", "b", 2], ["campaign", "c", ""]):
+        with pytest.raises(ZeroDivisionError if fails else LeaseLost):
+            work(*block)

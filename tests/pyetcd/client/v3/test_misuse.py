@@ -54,7 +54,10 @@ def test_decorator_that_would_release_before_the_function_runs_is_rejected(clien
     def generator() -> Iterator[int]:
         yield 1
 
-    for function in (coroutine, generator):
+    async def async_generator():
+        yield 1
+
+    for function in (coroutine, generator, async_generator):
         with pytest.raises(TypeError, match="would exit before it runs"):
             client.lock("l")(function)  # type: ignore[operator]
 

@@ -12,6 +12,7 @@ from pyetcd.http import Request
 from pyetcd.http.json_body import answer_message
 from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.server.server import MemberServer
+from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import answer_in_pieces
 from pyetcd.v2.store import Store
 from raft import encode_snapshot
@@ -27,9 +28,10 @@ _HEAD: Final = (
 
 
 class Backups:
-    def __init__(self, server: MemberServer, store: Store) -> None:
+    def __init__(self, server: MemberServer, store: Store, guard: Guard) -> None:
         self._server = server
         self._store = store
+        self._guard = guard
         self._running = 0
 
     def snapshot(self, request: Request) -> None:
@@ -44,6 +46,9 @@ class Backups:
         self._server.read_index(confirmed, request)
 
     def _begin(self, request: Request) -> None:
+        # Check again, because the users may have changed while this member caught up.
+        if not self._guard.admits_root(request, self._begin):
+            return
         server = self._server
         core, applier = server.node.core, server.applier
         raft_index = applier.raft_index

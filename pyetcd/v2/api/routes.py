@@ -69,7 +69,7 @@ class V2Api:
         self._auth = state.auth
         self._store = state.store
         self._keys = Keys(server, state.store, guard)
-        backups = Backups(server, state.store)
+        backups = Backups(server, state.store, guard)
         EventTrimming(server, state.store).start()
         accounts = Accounts(server, guard)
 

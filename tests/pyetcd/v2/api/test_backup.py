@@ -20,6 +20,7 @@ from pyetcd.v2.api.backup import MAX_BACKUPS, Backups
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from raft import Configuration, SnapshotMeta, read_snapshot
+from tests.pyetcd.v2.api.auth_world import AuthWorld
 from tests.support.http import Wire, request
 
 
@@ -50,7 +51,8 @@ class World:
         self.readers: list[ReadDone] = []
         self.timers: list[tuple[float, Callable[[], object]]] = []
         self.scheduler = Scheduler(self.call_later, count(step=SLICE_SECONDS).__next__)
-        self.router = Router([Route(b"/", {None: Backups(self, self.state.store).snapshot})])
+        backups = Backups(self, self.state.store, AuthWorld().guard)
+        self.router = Router([Route(b"/", {None: backups.snapshot})])
 
     def read_index(
         self, done: ReadDone, client: Client | None = None, request: object = None

@@ -1,0 +1,192 @@
+"""Calls every route as every kind of caller, and compares the denials with a model."""
+
+from itertools import product
+
+import pytest
+
+from pyetcd.http import Router
+from pyetcd.protocol.v2_errors import RaftInternal
+from pyetcd.v2.api import V2Api
+from pyetcd.v2.commands import CreateRole, DeleteRole, DeleteUser, Set, UpdateUser
+from pyetcd.v3.machine import commands as v3
+from tests.pyetcd.fake_server import FakeServer
+from tests.pyetcd.server.applied import change_auth
+from tests.pyetcd.v2.api.auth_world import EVERYTHING, AuthWorld, hash_of
+
+METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE")
+PUBLIC_READS = ("/v2/members", "/v2/machines", "/v2/stats/", "/v2/auth/enable")
+LOG_LEVEL, SNAPSHOT = "/config/local/log", "/v2/admin/snapshot"
+
+
+class Member(AuthWorld):
+    """Serves the real routes. The header `User` stands for a token or certificate of the v3 API."""
+
+    def __init__(self, *, is_ready: bool = True, knows_users: bool = False) -> None:
+        super().__init__()
+        self.server = FakeServer(is_ready=is_ready)
+        self.held = []
+        self.server.wait_ready = lambda done, _: self.held.append(done)
+        self.routes = V2Api(
+            self.server,
+            self.world.state,
+            self.passwords,
+            self.administrators,
+            lambda request: request.header(b"user") == b"root",
+            lambda request: (request.header(b"user") or b"").decode(),
+            knows_users=lambda: knows_users,
+        ).routes
+        self.router = Router(self.routes)
+
+    def enable(self, *apis: str) -> None:
+        """Add the administrators root and ann, and the ordinary user joe."""
+        if "v2" in apis:
+            self.with_role("all", ("*",), ("*",)).with_user("joe", "all").with_user("ann", "root")
+            self.enabled()
+        if "v3" in apis:
+            for name in ("root", "ann", "joe"):
+                self.administrators.add_user(name, hash_of(b"v3"))
+            for name in ("root", "ann"):
+                self.administrators.grant_role(name, "root")
+            self.administrators.enable()
+
+    def requests(self) -> list[tuple[str, str]]:
+        paths = [route.pattern.decode() for route in self.routes]
+        paths += [path + name for path in paths if path.endswith("/") for name in ("b", "joe")]
+        return [*product(METHODS, paths)]
+
+
+def statuses(wire, method: str = "GET") -> list[int]:
+    assert not wire.crashes
+    return [response.status for response in wire.responses(method)]
+
+
+def is_allowed(method: str, path: str, who: str | None, v3_user: str, apis: list[str]) -> bool:
+    if path.startswith("/v2/keys"):
+        return "v2" not in apis or who in ("joe", "ann")
+    if method in ("GET", "HEAD") and path.startswith(PUBLIC_READS):
+        return True
+    if (path, v3_user) == (LOG_LEVEL, "root"):
+        return True
+    return not apis or who == ("ann:v3" if "v3" in apis else "ann")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_ready", [True, False])
+@pytest.mark.parametrize("apis", [[], ["v2"], ["v3"], ["v2", "v3"]], ids=str)
+def test_every_route_needs_root_unless_it_is_public_or_has_keys(apis, is_ready):
+    """A member that is not ready learns of its users only after the requests have arrived."""
+    callers = [(who, "") for who in (None, "joe", "joe:v3", "ann", "ann:v3")]
+    for who, v3_user in [*callers, (None, "joe"), (None, "root")]:
+        member = Member(is_ready=is_ready)
+        member.enable(*(apis if is_ready else ()))
+        wires = {
+            request: member.begin(*request, who=who, headers=(f"User: {v3_user}",))
+            for request in member.requests()
+        }
+        member.enable(*(() if is_ready else apis))
+        for resume in member.held:
+            resume(None)
+        member.settle()
+        pending = 0
+        for (method, path), wire in wires.items():
+            found = statuses(wire, method)
+            pending += not found
+            allowed = is_allowed(method, path, who, v3_user, apis)
+            assert found == [405] or (found != [401]) == allowed, (method, path, who, v3_user)
+        assert len(member.server.waiting + member.server.readers) == pending
+
+
+@pytest.mark.parametrize(("knows_users", "has_left"), [(False, False), (True, True)])
+def test_member_that_is_not_ready_serves_no_keys_and_changes_nothing(knows_users, has_left):
+    member = Member(is_ready=False, knows_users=knows_users)
+    served = ("/v2/machines", "/v2/stats/", *[LOG_LEVEL] * knows_users)
+    for method, path in member.requests():
+        wire = member.begin(method, path)
+        if statuses(wire, method) != [405]:
+            assert bool(member.held) != path.startswith(served), path
+        if member.held:
+            if has_left:
+                wire.disconnect()
+            member.held.pop()(None if has_left else RaftInternal("timed out"))
+            assert statuses(wire, method) == ([] if has_left else [500])
+    assert member.server.waiting == member.server.readers == []
+
+
+@pytest.mark.parametrize(
+    ("api", "change"),
+    [
+        ("v2", None),
+        ("v2", UpdateUser("ann", "", (), ("root",))),
+        ("v2", UpdateUser("ann", hash_of(b"new"), (), ())),
+        ("v2", DeleteUser("ann")),
+        ("v3", None),
+        ("v3", v3.RevokeRole("ann", "root")),
+        ("v3", v3.ChangePassword("ann", hash_of(b"new"))),
+        ("v3", v3.DeleteUser("ann")),
+    ],
+)
+def test_backup_of_a_lagging_member_respects_an_earlier_change_of_the_users(api, change):
+    """Without a `change`, the member has yet to learn that authentication is enabled."""
+    member = Member()
+    if change:
+        member.enable(api)
+    wire = member.begin("GET", SNAPSHOT, who=change and {"v2": "ann", "v3": "ann:v3"}[api])
+    member.settle()
+    if change:
+        change_auth(member.auth if api == "v2" else member.administrators, change)
+    else:
+        member.enable(api)
+    member.server.readers.pop()(None)
+    _, capture = member.server.timers.pop()
+    capture()
+    member.settle()
+    assert statuses(wire) == [401]
+
+
+READS = ["", "quorum=true", "sorted=true", "dir=true"]
+QUERIES = {
+    "GET": [*READS, "wait=true", "wait=true&stream=true", "wait=true&waitIndex=1"],
+    "HEAD": READS,
+    "PUT": [
+        "",
+        "dir=true",
+        "refresh=true&ttl=9",
+        "prevExist=true",
+        "prevExist=false",
+        "prevIndex=1",
+    ],
+    "POST": ["", "dir=true", "ttl=9"],
+    "DELETE": ["", "dir=true", "prevValue=1", "quorum=true"],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("who", ["joe", None])
+@pytest.mark.parametrize("method", METHODS)
+def test_request_needs_its_kind_of_permission_and_a_wildcard_to_be_recursive(method, who):
+    """As in etcd, a guest needs no wildcard, and users do not have the guests' permissions."""
+    own, other = ("some", "guest") if who else ("guest", "some")
+    world = AuthWorld().with_role(own, ("/r", "/r-dir/*"), ("/w", "/w-dir/*"))
+    world.with_role(other, *EVERYTHING).with_user("joe", "some").enabled(guests=True)
+    granted = "/r" if method in ("GET", "HEAD") else "/w"
+    keys = map("".join, product(("/r", "/w"), ("", "/", "/x", "-dir", "-dir/", "-dir/x/y")))
+    for key, query, recursive in product(["", "/", "/R", "/_x", *keys], QUERIES[method], (0, 1)):
+        index = world.store.index
+        wire = world.begin(method, f"/v2/keys{key}?{query}&recursive={recursive}", who=who)
+        world.settle()
+        allowed = key.startswith(f"{granted}-dir/") or (key == granted and not (recursive and who))
+        assert (statuses(wire, method) != [401]) == allowed, (key, query, recursive)
+        assert allowed or world.store.index == index
+
+
+@pytest.mark.parametrize(("method", "query"), [("GET", "quorum=true"), ("DELETE", "dir=true")])
+@pytest.mark.parametrize("recursive", [False, True])
+def test_recursive_request_in_flight_still_needs_its_wildcard(method, query, recursive):
+    world = AuthWorld().with_role("some", *EVERYTHING).with_user("joe", "some").enabled()
+    world.other(Set("/d/key", "", False, None, False))
+    wire = world.begin(method, f"/v2/keys/d?{query}&recursive={recursive}", who="joe")
+    world.passwords.run()
+    world.other(DeleteRole("some"))
+    world.other(CreateRole("some", (("/d",), ("/d",)), None, None))
+    world.settle()
+    assert (statuses(wire, method) == [401]) == recursive

@@ -80,10 +80,10 @@ class Notes:
 class World:
     """The state of a cluster with one member."""
 
-    def __init__(self) -> None:
+    def __init__(self, *other_states: V3State) -> None:
         self.notes = Notes()
         self.state = V2State()
-        self.applier = Applier([self.state], Membership(0xC), self.notes)
+        self.applier = Applier([self.state, *other_states], Membership(0xC), self.notes)
         self.entries: list[Entry] = []
         self.change(FIRST)
         self.base = self.store.index
@@ -113,7 +113,7 @@ class World:
         """Apply a command as an entry of its own; return its result."""
         request_id = len(self.entries) + 100
         results = self.wait(request_id)
-        data = encode(request_id, command, self.state.auth_revision)
+        data = encode(request_id, command, self.applier.auth_revision(command))
         self.applier.apply([self.entry(NORMAL, data, now)])
         (result,) = results
         return result

@@ -1,6 +1,6 @@
 """Entries change the replicated state, in the same way on every member."""
 
-from itertools import count
+from itertools import combinations, count, permutations, product
 from typing import Any, get_args, get_origin, get_type_hints
 
 import msgpack
@@ -9,6 +9,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from pyetcd.base.scheduler import SLICE_SECONDS
+from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server.branches.first_revision import MAX_OLD_FLOOR
 from pyetcd.server.branches.revision_floor import Bump
 from pyetcd.server.cluster.membership import (
@@ -42,11 +43,14 @@ from pyetcd.v2.commands import (
     CompareAndSwap,
     CreateUser,
     Delete,
+    DeleteRole,
+    DisableAuth,
     EnableAuth,
     Set,
     Ttl,
 )
-from pyetcd.v2.store import Event
+from pyetcd.v3.machine import commands as v3
+from pyetcd.v3.machine.state import V3State
 from raft import (
     ADD_VOTER,
     CONFIG,
@@ -55,10 +59,11 @@ from raft import (
     Change,
     ConfigChange,
     CorruptRecord,
+    SnapshotMeta,
     UnknownFormat,
     encode_change,
 )
-from tests.pyetcd.server.applied import FIRST, META, NOW, OTHER, World, waiter
+from tests.pyetcd.server.applied import FIRST, META, NOW, OTHER, SECOND, World, waiter
 
 PUT = Set("/a", "1", False, None, False)
 
@@ -92,19 +97,57 @@ def test_long_apply_defers_entries_to_the_next_iteration():
     assert world.applier.raft_index == entries[2].index
 
 
-@pytest.mark.parametrize("is_current", [True, False])
-def test_write_is_checked_against_the_permissions_at_its_own_entry(is_current: bool):
-    """Another member may have permitted it before it learnt that a permission was revoked."""
-    world = World()
-    world.run(CreateUser("root", "hash", None, False))
-    world.run(EnableAuth())
-    results = world.wait(7)
-    data = encode(7, PUT, world.state.auth_revision - (not is_current))
-    world.applier.apply([world.entry(NORMAL, data)])
-    assert isinstance(results[0], Event if is_current else PermissionsChanged)
-    index = world.index
-    world.applier.apply([world.entry(NORMAL, encode(0, SetVersion("2.3.0"), 0))])
-    assert world.index == index + 1, "members need no permission"
+@pytest.mark.parametrize("is_own", [True, False])
+@pytest.mark.parametrize(
+    "write",
+    [PUT, CreateUser("joe", "hash", None, False), PutRequest(b"a"), v3.RenewLeases((1,))],
+    ids=str,
+)
+def test_write_is_applied_only_if_the_users_of_its_api_are_those_that_permitted_it(write, is_own):
+    """A member may have permitted it before it learnt of a change, even one in the same batch."""
+    changes = [CreateUser("root", "hash", None, False), v3.AddUser("root", None)]
+    changes += [v3.GrantRole("root", "root"), EnableAuth(), v3.EnableAuth()]
+    changes += [DeleteRole("guest"), v3.AddRole("r"), DisableAuth(), v3.DisableAuth()]
+    source, revisions = World(V3State()), []
+    for change in changes:
+        source.run(change)
+        revisions.append(source.applier.auth_revision(write))
+    assert len({*revisions}) == 3
+    for (known, permitted_at), (last, current) in combinations(enumerate(revisions), 2):
+        world = World(V3State())
+        results, data = world.wait(7), encode(7, write, permitted_at)
+        proposal = world.applier.waiters[7]
+        if is_own:
+            proposal.request_id, proposal.data = 7, data
+            proposal.command, proposal.auth_revision = write, permitted_at
+        batch = [*(entry.data for entry in source.entries[1 : last + 2]), data]
+        world.applier.apply([world.entry(NORMAL, data) for data in batch])
+        assert isinstance(results[0], PermissionsChanged) == (permitted_at != current), (
+            known,
+            last,
+        )
+        assert permitted_at == current or results[0].last_sweep == proposal.last_sweep
+        assert world.run(SetVersion("2.3.0")) is None, "members need no permission"
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+@pytest.mark.parametrize("ttls", [*permutations([1, 2, 3])])
+def test_keys_leases_and_tokens_each_expire_at_their_own_time(ttls, is_restored):
+    world = World(state := V3State())
+    world.run(v3.AddUser("joe", None))
+    world.run(Set("/a", "1", False, Ttl(ttls[0], 0), False))
+    world.run(v3.GrantLease(7, ttls[1]))
+    world.run(v3.AddToken(b"digest", "joe", ttls[2]))
+    if is_restored:
+        chunks, world = [*world.applier.capture()], World(state := V3State())
+        world.applier.restore(SnapshotMeta(META.index, META.term, META.configuration, NOW), chunks)
+        assert world.applier.time == NOW
+    for seconds, early in product([1, 2, 3], [1, 0]):
+        assert world.applier.next_expiration() == NOW + seconds * SECOND
+        world.run(Sync(10), NOW + seconds * SECOND - early)
+        left = [world.store.node_count, len(state.store.leases), len(state.auth.tokens)]
+        assert left == [ttl > seconds - early for ttl in ttls]
+    assert world.applier.next_expiration() is None
 
 
 # ---------------------------------------------------------------------------------------- members

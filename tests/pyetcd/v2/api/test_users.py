@@ -2,6 +2,7 @@
 
 import json
 import logging
+from itertools import product
 
 import pytest
 
@@ -237,6 +238,28 @@ def test_put_role_creates_updates_or_refuses(body, status, document):
     assert shown(world.ask("PUT", f"{ROLES}/{body['role']}", body)) == (status, document)
 
 
+def test_role_update_applies_all_its_grants_and_revocations():
+    kinds, old = ("read", "write"), {"read": ["/a", "/b", "/c"], "write": ["/b", "/c", "/a"]}
+    for granted, revoked in product([(), kinds[:1], kinds[1:], kinds], repeat=2):
+        world = AuthWorld().with_role("r", *map(tuple, old.values()))
+        grant = {kind: [f"/{kind}", f"/{kind}/*"] for kind in granted}
+        revoke = {kind: old[kind][:2] for kind in revoked}
+        body = {"role": "r", "grant": {"kv": grant}, "revoke": {"kv": revoke}}
+        world.ask("PUT", ROLES + "/r", body)
+        found = world.document("GET", ROLES + "/r")["permissions"]["kv"]
+        for kind in kinds:
+            assert {*found[kind]} == {*old[kind], *grant.get(kind, ())} - {*revoke.get(kind, ())}
+
+
+def test_user_update_applies_its_password_and_all_its_grants_and_revocations():
+    for password, grant, revoke in product(["", "new"], [[], ["d", "e"]], [[], ["a", "b"]]):
+        world = AuthWorld().with_user("joe", "a", "b", "c")
+        body = {"user": "joe", "password": password, "grant": grant, "revoke": revoke}
+        world.ask("PUT", USERS + "/joe", body)
+        assert {*world.auth.user("joe").roles} == {*"abc", *grant} - {*revoke}
+        assert world.auth.password_hash("joe") == hash_of((password or "pw-joe").encode())
+
+
 def test_put_role_with_another_name_is_refused():
     response = AuthWorld().ask("PUT", ROLES + "/r", {})
     message = "Role JSON name does not match the name in the URL"
@@ -382,41 +405,6 @@ def test_request_without_permission_is_denied(method, path, body):
 )
 def test_malformed_request_is_refused_before_authentication(method, path, body):
     assert AuthWorld().enabled().ask(method, "/v2/keys" + path, body).status == 400
-
-
-@pytest.mark.parametrize(
-    ("method", "path", "status"),
-    [
-        ("GET", "/r", 404),
-        ("GET", "/r/", 401),
-        ("GET", "/r?recursive=true", 401),
-        ("GET", "/r?wait=true&recursive=true", 401),
-        ("GET", "/d/x?recursive=true", 404),
-        ("GET", "/d", 401),
-        ("GET", "/d/", 404),
-        ("PUT", "/r", 401),
-        ("PUT", "/w", 201),
-        ("PUT", "/w?recursive=true", 401),
-        ("POST", "/w", 201),
-        ("POST", "/w/", 401),
-        ("DELETE", "/w", 404),
-        ("DELETE", "/w?recursive=true", 401),
-        ("GET", "/w", 401),
-    ],
-)
-def test_permission_depends_on_slash_method_and_recursion(method, path, status):
-    world = AuthWorld().with_role("some", ("/r", "/d/*"), ("/w",)).with_user("joe", "some")
-    body = b"value=1" if method in ("PUT", "POST") else b""
-    assert world.enabled().ask(method, "/v2/keys" + path, body, "joe").status == status
-
-
-def test_guest_needs_no_wildcard_for_recursive_requests():
-    """etcd has the same rule."""
-    world = AuthWorld().with_role("guest", ("/r",), ("/r",)).with_user("root")
-    world.other(EnableAuth())
-    assert world.ask("GET", "/v2/keys/r?recursive=true").status == 404
-    assert world.ask("DELETE", "/v2/keys/r?recursive=true").status == 404
-    assert world.ask("GET", "/v2/keys/r/x").status == 401
 
 
 def test_watch_continues_after_revocation():

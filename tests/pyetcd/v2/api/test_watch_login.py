@@ -7,7 +7,14 @@ from pyetcd.v2.commands import CreateUser, DeleteUser, DisableAuth, Set, UpdateU
 from tests.pyetcd.v2.api.auth_world import EVERYTHING, AuthWorld, hash_of
 from tests.support.http import Wire
 
-every_kind = pytest.mark.parametrize("query", ["wait=true", "wait=true&stream=true"])
+every_kind = pytest.mark.parametrize(
+    "query",
+    [
+        f"wait=true{kind}{more}"
+        for kind in ("", "&stream=true")
+        for more in ("", "&waitIndex=2&recursive=true")
+    ],
+)
 DELETION = DeleteUser("joe")
 SAME_AGAIN = (DELETION, CreateUser("joe", hash_of(b"pw-joe"), ("all",), False))
 
@@ -100,3 +107,13 @@ def test_password_of_a_closed_watch_is_not_checked_again(query):
     wire.disconnect()
     world.settle()
     assert world.passwords.checked == [b"pw-joe"]
+
+
+@every_kind
+@pytest.mark.parametrize("who", ["joe", "joe:wrong"])
+def test_password_of_a_watch_is_checked_once_auth_is_enabled(query, who):
+    world = AuthWorld().with_role("all", *EVERYTHING).with_user("joe", "all")
+    wire = world.begin("GET", f"/v2/keys/a?{query}", who=who)
+    write(world.enabled(), "secret")
+    world.settle()
+    assert (b"secret" in wire.settle().sent) == (who == "joe")

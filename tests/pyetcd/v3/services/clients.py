@@ -166,6 +166,7 @@ class Client:
         passwords = passwords or SlowPasswords(member.process)
         state = member.v3_state
         context = Context(member.server, state, config, create_tokens(member.server, state, config))
+        self.guard = context.guard
         self.methods = methods(context, passwords, str, v2_root, Load(), audit or AuditLog())
 
     def begin(

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from pyetcd.protocol.messages import DecodeError, history, lease, maintenance, rpc
+from pyetcd.protocol.messages import DecodeError, browse, history, lease, maintenance, rpc
 from pyetcd.protocol.messages import auth_service as auth
 from pyetcd.protocol.messages.auth import Permission, Type
 from pyetcd.protocol.messages.lock import LockRequest
@@ -236,3 +236,32 @@ def test_history_names_the_user_who_stopped_waiting_for_a_lock(world):
     world.cluster.run(0.1)
     events = world.as_root(history.ChangesRequest(b"b/1")).events
     assert [event.user for event in events] == ["alice", "alice"]
+
+
+def test_listings_are_those_of_a_cluster_that_has_only_the_readable_keys():
+    names = [b"l/1", b"l/2", b"l/a", b"l/gone", b"l/m/1", b"l/m/2", b"l/m/gone", b"m/1", b"m/2"]
+    requests = [("Candidates.List", METHODS["Candidates.List"].method.request())]
+    requests += product(["Browse.Search"], every(browse.SearchRequest, text=[b"", b"l"]))
+    for folder in (b"", b"l/", b"l/m/"):
+        pages = every(browse.ChildrenRequest, folder=[folder], start=[b"", b"l/2"], end=[b"", b"z"])
+        requests += product(["Browse.Children", "Browse.Outline"], pages)
+        requests.append(("Browse.Usage", browse.UsageRequest(folder)))
+
+    def listings(stored: list[bytes], readable: list[bytes]) -> list[Any]:
+        world = secured()
+        for key in names:
+            permission = Permission(Type.READ if key in readable else Type.WRITE, key)
+            world.as_root(auth.AuthRoleGrantPermissionRequest("r", permission))
+        for lease_id in (1, 2):
+            world.as_root(lease.LeaseGrantRequest(1000, lease_id))
+        puts = [rpc.PutRequest(key, key, 1 + key.endswith(b"2")) for key in stored]
+        deletions = [rpc.DeleteRangeRequest(key) for key in stored if key.endswith(b"gone")]
+        for writes in (puts, deletions):
+            world.as_root(rpc.TxnRequest(success=[*map(operation, writes)]))
+        token = world.root if stored == readable else world.alice
+        responses = [world.client.ask(*request, token=token) for request in requests]
+        responses[0].candidates.sort(key=lambda candidate: (candidate.name, candidate.key))
+        return responses
+
+    for readable in (names[::2], names[1::2]):
+        assert listings(names, readable) == listings(readable, readable)

@@ -2,7 +2,8 @@
 
 import pytest
 
-from pyetcd.protocol.messages.auth_service import AuthRoleAddRequest
+from pyetcd.protocol.messages.cluster import MemberAddRequest, MemberRemoveRequest
+from pyetcd.protocol.messages.history import RevertRequest
 from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
 from pyetcd.protocol.messages.maintenance import (
     AlarmAction,
@@ -14,15 +15,19 @@ from pyetcd.protocol.messages.maintenance import (
 from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
+    LeaseKeepAliveRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
     TxnRequest,
 )
 from pyetcd.protocol.v3_errors import CORRUPT, INVALID_ARGUMENT, NO_SPACE, TIMED_OUT
+from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
+from tests.pyetcd.v3.filled import filled
 from tests.pyetcd.v3.services.clients import Client, set_quota
+from tests.pyetcd.v3.services.secured import authenticate, secured
 
 PUT = RequestOp(request_put=PutRequest(b"b", bytes(1000)))
 DELETE = RequestOp(request_delete_range=DeleteRangeRequest(b"b"))
@@ -113,33 +118,51 @@ def test_user_can_disarm_the_alarm_immediately():
     assert client.ask("KV.Put", PutRequest(b"b")).header
 
 
-def test_nospace_alarm_rejects_only_requests_that_need_space():
-    cluster = SimulatedCluster(1)
-    client = Client(cluster, cluster.leader)
-    client.ask("KV.Put", PutRequest(b"b"))
-    change(client, AlarmAction.ACTIVATE, AlarmType.NOSPACE)
-    assert client.ask("KV.Txn", TxnRequest(success=[PUT])) == NO_SPACE
-    assert client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)) == NO_SPACE
-    assert client.ask("KV.Txn", TxnRequest(success=[DELETE])).succeeded
-    assert client.ask("KV.Compact", CompactionRequest(3)).header
-    assert client.ask("Auth.RoleAdd", AuthRoleAddRequest("operator")).header
+@pytest.mark.parametrize("kinds", [["NOSPACE"], ["CORRUPT"], ["NOSPACE", "CORRUPT"]], ids=str)
+def test_alarm_rejects_its_writes_but_never_a_renewal_or_a_change_of_users(kinds):
+    world = secured()
+    world.as_root(PutRequest(b"b"))
+    world.as_root(LeaseGrantRequest(60, 7))
+    for kind in kinds:
+        world.as_root(AlarmRequest(AlarmAction.ACTIVATE, 99, AlarmType[kind]))
+    renewals, stream = world.client.open("Lease.LeaseKeepAlive", token=world.alice)
+    stream.on_message(LeaseKeepAliveRequest(7))
+    growing = [PutRequest(b"a"), TxnRequest(failure=[PUT]), LeaseGrantRequest(60)]
+    growing += [RevertRequest(b"b", revision=1), RevertRequest(b"b", only=[2])]
+    for request in growing:
+        assert world.as_root(request) == (CORRUPT if "CORRUPT" in kinds else NO_SPACE), request
+    shrinking = [DeleteRangeRequest(b"a"), TxnRequest(success=[DELETE]), CompactionRequest(2)]
+    for request in [*shrinking, LeaseRevokeRequest(7)]:
+        response = world.as_root(request)
+        assert response == CORRUPT if "CORRUPT" in kinds else response.header, request
+    assert renewals.messages[0].TTL == 60
+    assert world.as_root(RangeRequest(b"a")).header
+    assert isinstance(authenticate(world.client, "alice"), str)
+    for name, row in METHODS.items():
+        if name.startswith("Auth."):
+            assert world.as_root(filled(row.method.request, flags=False)) not in (CORRUPT, NO_SPACE)
 
 
-def test_corrupt_cluster_refuses_all_writes():
+def test_corrupt_alarm_is_cleared_only_on_request_or_when_its_member_is_removed():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
-    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 7))
-    change(client, AlarmAction.ACTIVATE, AlarmType.CORRUPT)
-    for method, request in (
-        ("KV.Put", PutRequest(b"a")),
-        ("KV.DeleteRange", DeleteRangeRequest(b"a")),
-        ("KV.Txn", TxnRequest(success=[DELETE])),
-        ("KV.Compact", CompactionRequest(1)),
-        ("Lease.LeaseGrant", LeaseGrantRequest(60)),
-        ("Lease.LeaseRevoke", LeaseRevokeRequest(7)),
+    addition = MemberAddRequest(["http://m9:2380"], isLearner=True)
+    learner = client.ask("Cluster.MemberAdd", addition).member.ID
+    members = {0, client.member.server.member_id, learner}
+    for member in members:
+        client.ask(
+            "Maintenance.Alarm", AlarmRequest(AlarmAction.ACTIVATE, member, AlarmType.CORRUPT)
+        )
+    change(client, AlarmAction.DEACTIVATE, AlarmType.NOSPACE)
+    for name, request, cleared in (
+        ("Cluster.MemberRemove", MemberRemoveRequest(learner), learner),
+        ("Maintenance.Alarm", AlarmRequest(AlarmAction.DEACTIVATE, 0, AlarmType.CORRUPT), 0),
     ):
-        assert client.ask(method, request) == CORRUPT
-    assert client.ask("KV.Range", RangeRequest(b"a")).header
+        cluster.run(1.5)
+        assert dict(alarms(client)).keys() == members
+        client.ask(name, request)
+        members.remove(cleared)
+    assert dict(alarms(client)).keys() == members
 
 
 def test_alarms_are_listed_by_kind_and_in_the_status():

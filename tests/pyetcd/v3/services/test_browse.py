@@ -116,6 +116,8 @@ def test_caller_learns_its_name_and_permissions() -> None:
     assert caller(world.client, world.root) == ("root", True, [])
     permissions = [Permission(kind, b"a", b"a\0") for kind in (Type.READ, Type.WRITE)]
     assert caller(world.client, world.alice) == ("alice", False, permissions)
+    world.as_root(AuthUserGrantRoleRequest("alice", "root"))
+    assert caller(world.client, world.alice) == ("alice", True, [])
 
 
 def test_search_stops_when_its_client_disconnects() -> None:

@@ -118,6 +118,21 @@ def test_thousands_of_observers_are_notified_over_several_iterations():
     assert max(turns) <= 12
 
 
+@pytest.mark.parametrize("leases", [(1, 2), (2, 1)])
+def test_leader_is_the_first_candidate_whatever_its_key_and_its_later_values(leases):
+    cluster, client = start()
+    for neighbor in (b"e", b"e.", b"e0"):
+        client.ask("KV.Put", PutRequest(neighbor))
+    leader = campaign(client, leases[0], b"first")
+    rival = client.begin("Election.Campaign", CampaignRequest(b"e", leases[1], b"rival"))
+    client.ask("Election.Proclaim", ProclaimRequest(leader, b"still first"))
+    observer = client.begin("Election.Observe", LeaderRequest(b"e"))
+    found = client.ask("Election.Leader", LeaderRequest(b"e")).kv
+    cluster.run(0.1)
+    assert (found.key, found.lease) == (leader.key, leases[0])
+    assert (values(observer), rival.ended) == ([b"still first"], None)
+
+
 def test_second_campaign_of_leader_changes_its_value():
     _, client = start()
     first = campaign(client, 1, b"one")
@@ -154,8 +169,11 @@ def test_stale_leader_key_cannot_resign_or_proclaim_in_a_later_term():
     assert client.ask("Election.Leader", LeaderRequest(b"e")) == NO_ELECTED_LEADER
     leader = campaign(client, 1, b"two")
     assert leader.key == former.key
-    assert client.ask("Election.Proclaim", ProclaimRequest(former, b"late")) == NOT_LEADER
-    assert client.ask("Election.Resign", ResignRequest(former)).header
+    client.ask("Election.Proclaim", ProclaimRequest(leader, b"two"))
+    for revision in (0, former.rev, leader.rev - 1, leader.rev + 1):
+        stale = LeaderKey(former.name, former.key, revision, former.lease)
+        assert client.ask("Election.Proclaim", ProclaimRequest(stale, b"late")) == NOT_LEADER
+        assert client.ask("Election.Resign", ResignRequest(stale)).header
     assert client.ask("Election.Leader", LeaderRequest(b"e")).kv.value == b"two"
 
 

@@ -1,6 +1,7 @@
 """Who changed what, when, and the way back."""
 
 import random
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -8,7 +9,11 @@ import pytest
 
 from pyetcd.config import JwtConfig
 from pyetcd.protocol.messages import Message
-from pyetcd.protocol.messages.auth_service import AuthUserChangePasswordRequest
+from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.auth_service import (
+    AuthRoleGrantPermissionRequest,
+    AuthUserChangePasswordRequest,
+)
 from pyetcd.protocol.messages.history import (
     ChangesRequest,
     CompareRequest,
@@ -16,7 +21,8 @@ from pyetcd.protocol.messages.history import (
     Outcome,
     RevertRequest,
 )
-from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
+from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.protocol.messages.lease import LeaseGrantRequest
 from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -41,6 +47,7 @@ from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, set_quota
 from tests.pyetcd.v3.services.json_calls import JsonCall
 from tests.pyetcd.v3.services.secured import secured
+from tests.pyetcd.v3.shapes import operation
 
 METHODS = {request: row.method for request, row in BY_REQUEST.items()}
 FOLDER = (b"f/", b"f0")
@@ -293,15 +300,6 @@ def test_undo_reverses_only_the_given_revisions():
     assert outcomes(done)["later"] == Outcome.CHANGED_SINCE
 
 
-def test_undo_deletes_a_leased_key_but_not_a_lock_key():
-    client = start()
-    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 0xB))
-    put(client, "alive", "1", 0xB)
-    put(client, "lock/b", "1", 0xB)
-    done = ask(client, RevertRequest(*FOLDER, only=[2, 3]))
-    assert outcomes(done) == {"alive": Outcome.DELETE, "lock/b": Outcome.IN_USE}
-
-
 @pytest.mark.parametrize(
     ("revision", "only", "error"),
     [
@@ -320,41 +318,76 @@ def test_invalid_undo_changes_nothing(revision: int, only: list[int], error: str
     assert client.store.revision == 4
 
 
-def test_lease_and_lock_keys_are_skipped():
-    client = start()
-    for lease in (0xA, 0xB, 0xC):
-        client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, lease))
-    put(client, "ended", "1", 0xA)
-    put(client, "alive", "1", 0xB)
-    put(client, "lock/b", "1", 0xB)
-    before = client.store.revision
-    client.ask("Lease.LeaseRevoke", LeaseRevokeRequest(0xA))
-    client.ask("KV.DeleteRange", DeleteRangeRequest(*FOLDER))
-    put(client, "running", "1", 0xC)
-    done = ask(client, RevertRequest(*FOLDER, revision=before))
-    assert outcomes(done) == {
-        "ended": Outcome.LEASE_ENDED,
-        "lock/b": Outcome.LOCK,
-        "running": Outcome.IN_USE,
-        "alive": Outcome.PUT,
-    }
-    assert contents(client) == {"alive": "1", "running": "1"}
-    assert client.store.leases.get(0xB).keys == {b"f/alive"}
-    ask(client, RevertRequest(*FOLDER, revision=before, without_lease=True))
-    assert contents(client) == {"alive": "1", "running": "1", "ended": "1"}
+# Leases. FOREIGN also has a key that alice may only read, and EXPIRED expires before the revert.
+OWN, OTHER, FOREIGN, EXPIRED = 0x1A, 0xA, 0x1C, 0x1D
 
 
-def test_key_is_not_attached_to_a_lease_that_has_other_users_keys():
+def expected_outcome(key: bytes, old: Any, now: Any, request: RevertRequest) -> Outcome | None:
+    """Return what a revert does to a key. `old` and `now` are a (value, lease) or None."""
+    old_lease, lease = (content[1] if content else 0 for content in (old, now))
+    lock_lease = int(key.rpartition(b"/")[2], 16)
+    rules = [
+        (old == now, None),
+        (lease not in (0, old_lease) and (lease == lock_lease or not request.only), Outcome.IN_USE),
+        (old is None, Outcome.DELETE),
+        (old_lease == lock_lease, Outcome.IN_USE if now else Outcome.LOCK),
+        (old_lease == EXPIRED and not request.without_lease, Outcome.LEASE_ENDED),
+        (old_lease == FOREIGN, Outcome.NOT_PERMITTED),
+    ]
+    return next((outcome for applies, outcome in rules if applies), Outcome.PUT)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_transaction", [False, True])
+@pytest.mark.parametrize("without_lease", [False, True])
+@pytest.mark.parametrize("target", [{"revision": 2}, {"only": [3]}], ids=str)
+def test_revert_respects_every_combination_of_leases_and_locks(
+    target, without_lease, is_transaction
+):
     world = secured()
-    client = world.client
-    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 7), token=world.root)
-    client.ask("KV.Put", PutRequest(b"a", lease=7), token=world.alice)
-    before = client.store.revision
-    client.ask("KV.Put", PutRequest(b"b", lease=7), token=world.root)
-    client.ask("KV.DeleteRange", DeleteRangeRequest(b"a"), token=world.alice)
-    refused = ask(client, RevertRequest(b"a", revision=before), world.alice)
-    assert [reverted.outcome for reverted in refused.keys] == [Outcome.NOT_PERMITTED]
-    assert ask(client, RevertRequest(b"a", revision=before), world.root).put == 1
+    store = world.client.store
+    for permission in (Permission(Type.READWRITE, *FOLDER), Permission(Type.READ, b"z")):
+        world.as_root(AuthRoleGrantPermissionRequest("r", permission))
+    leases = [OWN, OTHER, FOREIGN, EXPIRED]
+    for lease in leases:
+        world.as_root(LeaseGrantRequest(60, lease))
+    olds = [None, *product([b"old"], [0, *leases])]
+    nows = [None, *product([b"old", b"new"], [0, OWN, OTHER])]
+    cases = {
+        b"f/%d/%x" % (number, lock): (old, now)
+        for number, (lock, old, now) in enumerate(product([OWN, EXPIRED], olds, nows))
+    }
+    outside = {b"f": (None, (b"", 0)), b"f0": (None, (b"", 0)), b"z": [(b"", FOREIGN)] * 2}
+    for step in (0, 1):
+        # Each value contains its key, so that no change looks like a rename.
+        writes = [
+            PutRequest(key, key + new[0], new[1])
+            if (new := case[step])
+            else DeleteRangeRequest(key)
+            for key, case in (cases | outside).items()
+        ]
+        store.txn(TxnRequest(success=[*map(operation, writes)]))
+    store.revoke_lease(EXPIRED)
+    if is_transaction:
+        world.client.member.server.cluster.command_version = 1
+    for dry_run in (True, False):
+        request = RevertRequest(*FOLDER, dry_run=dry_run, without_lease=without_lease, **target)
+        found = {one.key: one.outcome for one in ask(world.client, request, world.alice).keys}
+        assert store.revision == 3 + (not dry_run)
+        for key, case in cases.items():
+            assert found.get(key) == expected_outcome(key, *case, request), (key, case)
+    for key, (old, _) in (cases | outside).items():
+        expected = before = store.keys.get_at(key, 3)
+        if found.get(key) == Outcome.DELETE:
+            expected = None
+        elif found.get(key) == Outcome.PUT:
+            created, version = (before.create_revision, before.version) if before else (4, 0)
+            lease = 0 if old[1] == EXPIRED else old[1]
+            expected = KeyValue(key, created, 4, version + 1, key + old[0], lease)
+        after = store.keys.get(key)
+        assert (after and after.to_dict()) == (expected and expected.to_dict())
+    attached = {(kv.key, kv.lease) for kv in store.keys.select(b"a", b"\0") if kv.lease}
+    assert {(key, lease.id) for lease in store.leases for key in lease.keys} == attached
 
 
 def test_revert_to_a_compacted_revision_changes_nothing():
@@ -554,19 +587,40 @@ def test_revert_ignores_deletions_before_its_revision_when_it_looks_for_renames(
     assert kept(ask(client, RevertRequest(*FOLDER, before))) == {"x": "a"}
 
 
-def test_undo_keeps_the_new_name_if_the_old_one_is_written_concurrently(monkeypatch):
-    client = start(a="1", b="2")
-    moved = rename(client, a="x", b="y")
+def after_planning(monkeypatch, client: Client, writes: list[Message]) -> None:
+    """Let another client make one of the writes between each plan and its execution."""
     steps = history.RevertPlan.steps
 
     def overtaken(plan):
         yield from steps(plan)
-        if "a" not in contents(client):
-            client.store.put(PutRequest(b"f/a", b"default"))
+        if writes:
+            client.member.v3_state.execute(writes.pop(), 0)
 
     monkeypatch.setattr(history.RevertPlan, "steps", overtaken)
-    assert kept(ask(client, RevertRequest(*FOLDER, only=[moved]))) == {"x": "a"}
-    assert contents(client) == {"a": "default", "b": "2", "x": "1"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [PutRequest, DeleteRangeRequest])
+@pytest.mark.parametrize("key", [b"f/a", b"f/b", b"f/x", b"f/y"])
+def test_write_during_the_undo_of_a_rename_counts_as_an_earlier_one(monkeypatch, key, kind):
+    results = []
+    for is_concurrent in (False, True):
+        client = start(a="1", b="2", y="replaced")
+        moved = rename(client, a="x", b="y")
+        if is_concurrent:
+            after_planning(monkeypatch, client, [kind(key)])
+        else:
+            ask(client, kind(key))
+        results.append((ask(client, RevertRequest(*FOLDER, only=[moved])).keys, contents(client)))
+    assert results[0] == results[1]
+
+
+def test_revert_fails_if_its_keys_keep_changing(monkeypatch):
+    client = start(a="1", b="1")
+    client.member.server.cluster.command_version = 1
+    after_planning(monkeypatch, client, [PutRequest(b"f/b", b"2")] * 100)
+    assert "keep changing" in ask(client, RevertRequest(*FOLDER, 1))[1]
+    assert contents(client) == {"a": "1", "b": "2"}
 
 
 @pytest.mark.parametrize("is_taken", [False, True])

@@ -4,13 +4,17 @@ import pytest
 
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.auth_service import AuthenticateRequest
+from pyetcd.protocol.messages.cluster import MemberListRequest
+from pyetcd.protocol.messages.history import RevertRequest
+from pyetcd.protocol.messages.lease import LeaseRevokeRequest
+from pyetcd.protocol.messages.lock import UnlockRequest
 from pyetcd.v3.methods import METHODS
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.filled import filled
 from tests.pyetcd.v3.services.clients import Client
-from tests.pyetcd.v3.shapes import placements
+from tests.pyetcd.v3.shapes import every, placements
 
-SERVICES = ("KV.Range", "Lease.", "Auth.", "Election.", "History.")
+SERVICES = ("KV.Range", "Lease.", "Auth.", "Election.", "History.", "Maintenance.Alarm")
 
 
 @pytest.mark.slow
@@ -27,6 +31,17 @@ def test_every_linearizable_read_waits_for_a_quorum(is_leader):
     stale = rpc.RangeRequest(b"a", serializable=True)
     requests += [("KV.Txn", txn) for txn in placements(rpc.RangeRequest(b"a"), stale)]
     requests.append(("Auth.Authenticate", AuthenticateRequest("alice", "an old password")))
+    requests.append(("Cluster.MemberList", MemberListRequest(linearizable=True)))
+    requests.append(("History.Revert", RevertRequest(b"a", revision=1, dry_run=True)))
+    requests.append(("History.Revert", RevertRequest(b"a", revision=1)))
+    requests.append(("KV.Txn", rpc.TxnRequest([rpc.Compare(key=b"a")])))
+    options = {"range_end": [b"", b"b"], "revision": [0, 1], "limit": [0, 1]}
+    for read in every(rpc.RangeRequest, key=[b"a"], serializable=[False], **options):
+        requests += [("KV.Range", read), ("KV.RangeStream", read)]
+        requests.append(("KV.Txn", next(placements(read, stale))))
+    # These would change nothing, according to the member's own data.
+    requests += [("KV.DeleteRange", rpc.DeleteRangeRequest(b"a"))]
+    requests += [("Lease.LeaseRevoke", LeaseRevokeRequest(1)), ("Lock.Unlock", UnlockRequest(b"a"))]
     cluster.isolate(client.member)
     calls = [client.begin(name, request) for name, request in requests]
     cluster.run(0.2)

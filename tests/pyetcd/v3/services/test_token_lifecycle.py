@@ -99,6 +99,27 @@ def test_token_follows_every_pair_of_changes_to_its_user(first, is_signed, tmp_p
         stream.on_cancel()
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_signed", [False, True])
+def test_token_is_root_outside_the_v3_api_exactly_if_it_is_root_inside(is_signed, tmp_path):
+    (key := tmp_path / "key").write_bytes(b"secret")
+    jwt = JwtConfig("HS256", key, 600) if is_signed else None
+    demotion = [api.AuthUserRevokeRoleRequest("alice", "root")]
+    for requests in (demotion, *(requests for requests, _ in EVENTS.values())):
+        world = secured(jwt=jwt)
+        world.as_root(api.AuthUserGrantRoleRequest("alice", "root"))
+        token = authenticate(world.client, "alice")
+        for request in requests:
+            world.as_root(request)
+        response = world.client.ask("Auth.UserList", api.AuthUserListRequest(), token=token)
+        is_root = isinstance(response, api.AuthUserListResponse)
+        # A token takes precedence over a certificate.
+        for header, name in product([token, f"Bearer {token}"], ["", "root"]):
+            assert world.client.guard.is_root(header, name) == is_root, requests
+            request = Mock(header={b"authorization": header.encode()}.get, common_name=name)
+            assert is_signed or world.client.member.v3_api.is_root(request) == is_root
+
+
 @pytest.mark.sources_only("replaces the server of a member")
 @pytest.mark.parametrize("ttl", [100, 2 * MAX_TTL])
 @pytest.mark.parametrize("percent", [0, 10, 11, 99, 100, 101])

@@ -1,4 +1,6 @@
-"""Compares the store with the model, on random requests to few keys."""
+"""Compares the store with the model, on random requests and on all short sequences."""
+
+from itertools import product
 
 import pytest
 from hypothesis import given, settings
@@ -18,6 +20,7 @@ from pyetcd.protocol.messages.rpc import (
 from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.machine.requests import check_put, check_txn
 from pyetcd.v3.store import RangeWatcher, Store
+from tests.pyetcd.v3 import shapes
 from tests.pyetcd.v3.store.model import Event, Model
 
 SECOND = 1_000_000_000
@@ -181,10 +184,7 @@ def execute_on_model(model: Model, operation: RequestOp):
     )
 
 
-@pytest.mark.slow
-@settings(max_examples=100, deadline=None)
-@given(st.lists(steps, min_size=15, max_size=40))
-def test_store_equals_model_after_random_requests(steps):
+def compare_with_model(steps):
     store, model = Store(), Model()
     watches: list[Watch] = []
     now = 0
@@ -211,8 +211,11 @@ def test_store_equals_model_after_random_requests(steps):
                 assert store.renew_leases(ids, now) == model.renew_leases(ids, now)
             case ("wait", seconds):
                 now += seconds * SECOND
-                model.expire(now)
-                store.expire(now, 100)
+                for time in (now - 1, now):
+                    model.expire(time)
+                    for _ in range(3):  # once for each lease, however many keys it has
+                        store.expire(time, 1)
+                    assert len(store.leases) == len(model.leases)
             case ("watch", key, range_end, start_revision, _):
                 if start_revision >= max(1, model.compact_revision):
                     watches.append(Watch(store, key, range_end, start_revision))
@@ -224,6 +227,9 @@ def test_store_equals_model_after_random_requests(steps):
                 store.install(restored)
         store.check()
         assert store.revision == model.revision
+        attached = {(key, lease.id) for lease in store.leases for key in lease.keys}
+        assert attached == {(key, kv.lease) for key, kv in model.present.items() if kv.lease}
+        assert store.next_expiration() == min(model.leases.values(), default=[None])[0]
     for watch in watches:
         watch.verify(model)
     for revision in range(max(1, model.compact_revision), model.revision + 1):
@@ -231,3 +237,45 @@ def test_store_equals_model_after_random_requests(steps):
         response = store.range(RangeRequest(b"a", b"\0", revision=revision))
         assert response == RangeResponse(store.header(), contents, count=len(contents))
     assert {lease.id: (lease.expiration, lease.ttl) for lease in store.leases} == model.leases
+
+
+@pytest.mark.slow
+@settings(max_examples=100, deadline=None)
+@given(st.lists(steps, min_size=15, max_size=40))
+def test_store_equals_model_after_random_requests(steps):
+    compare_with_model(steps)
+
+
+# What can happen to the key `a` and its lease 1
+LEASE_EVENTS = [
+    *(shapes.operation(PutRequest(b"a", b"1", lease)) for lease in (0, 1, 2)),
+    shapes.operation(PutRequest(b"a", b"2", ignore_lease=True)),
+    shapes.operation(PutRequest(b"a", lease=2, ignore_value=True)),
+    *(shapes.operation(DeleteRangeRequest(b"a", end)) for end in (b"", b"c")),
+    ("grant", 0, 7),
+    ("revoke", 1),
+    ("renew", [3, 1]),
+    ("wait", 3),
+    ("compact", 4),
+    ("restore",),
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", LEASE_EVENTS)
+def test_key_is_deleted_only_with_its_current_lease_after_any_three_events(first):
+    leases = {b"a": 1, b"b": 1, b"c": 2}
+    puts = [shapes.operation(PutRequest(key, b"1", lease)) for key, lease in leases.items()]
+    for events in product(LEASE_EVENTS, repeat=2):
+        compare_with_model([*puts, first, *events, ("wait", 2), ("revoke", 1)])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("leases", [[1], [0, 1, 2]])
+@pytest.mark.parametrize(
+    "removal", [shapes.operation(DeleteRangeRequest(b"a1", b"b")), ("revoke", 1), ("wait", 5)]
+)
+def test_removal_covers_more_keys_than_fit_into_a_page_or_a_chunk(leases, removal):
+    puts = [PutRequest(b"a%d" % n, lease=leases[n % len(leases)]) for n in range(1100)]
+    fill = shapes.operation(TxnRequest(success=[*map(shapes.operation, puts)]))
+    compare_with_model([fill, LEASE_EVENTS[0], ("compact", 3), ("restore",), removal, ("wait", 5)])

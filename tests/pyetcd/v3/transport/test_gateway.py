@@ -370,6 +370,19 @@ def test_gateway_reads_metadata_from_headers(wire, service):
     assert service.call.metadata("hasleader") == ""
 
 
+@pytest.mark.sources_only("replaces the certificate of a connection")
+@pytest.mark.parametrize("header", ["Accept", "Via", "X-Forwarded-For"])
+@pytest.mark.parametrize(("name", "serial"), [("", ""), ("", "1f"), ("alice", "1f")])
+def test_certificate_counts_unless_it_belongs_to_a_proxy(
+    wire, service, monkeypatch, name, serial, header
+):
+    monkeypatch.setattr("pyetcd.http.pipeline.Pipeline.common_name", name)
+    monkeypatch.setattr("pyetcd.http.request.Request.certificate_serial", serial)
+    post(wire, "/v3/kv/put", "{}", f"{header}: root")
+    expected = (name, bool(serial)) if header == "Accept" else ("", False)
+    assert (service.call.common_name, service.call.has_certificate) == expected
+
+
 def test_stream_sends_one_line_for_each_message(wire, service, timers):
     wire.send(request("POST", "/v3/watch", b'{"create_request": {"key": "YQ=="}}'))
     assert service.log == [WATCH_A, "end"]

@@ -151,14 +151,17 @@ class FakeServer:
         return self
 
     def add(self, peer_urls: Urls, done: Done, client: object = None) -> Member:
+        assert client is not None, "the change could outlive its client"
         self.changes.append(("add", THIRD.id, peer_urls))
         self.waiting.append(done)
         return Member(THIRD.id, "", peer_urls)
 
     def remove(self, member: int, done: Done, client: object = None) -> None:
+        assert client is not None, "the change could outlive its client"
         self.changes.append(("remove", member, ()))
         self.waiting.append(done)
 
     def update(self, member: int, peer_urls: Urls, done: Done, client: object = None) -> None:
+        assert client is not None, "the change could outlive its client"
         self.changes.append(("update", member, peer_urls))
         self.waiting.append(done)

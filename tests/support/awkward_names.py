@@ -33,3 +33,8 @@ TEXT_NAMES: Final = (
 )
 # The last one has a byte that is not UTF-8.
 NAMES: Final = (*TEXT_NAMES, "a\udcff';touch ran")
+
+
+def near_misses(name: str) -> list[str]:
+    """Return the strings that a careless comparison takes for a name or a password."""
+    return [name.swapcase(), f"{name} ", f" {name}", f"{name}2", f"{name}@host", name[:-1]]

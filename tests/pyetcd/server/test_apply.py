@@ -80,6 +80,15 @@ def test_result_is_returned_once_to_its_own_request():
     assert list(world.applier.waiters) == [8]
 
 
+def test_entry_is_applied_as_logged_even_if_a_pending_request_has_the_same_id():
+    world = World()
+    world.wait(7)
+    proposal = world.applier.waiters[7]
+    proposal.request_id, proposal.data = 7, encode(7, proposal.command)
+    world.applier.apply([world.entry(NORMAL, encode(7, PUT))])
+    assert world.store.node_count == 1
+
+
 def test_result_is_delivered_before_the_next_entry_is_applied():
     world = World()
     seen: list[int] = []
@@ -253,6 +262,18 @@ def test_unknown_command_stops_the_member():
 def test_proposal_that_members_could_not_apply_is_refused(kind: int, data: bytes, problem: str):
     with pytest.raises(ValueError, match=problem):
         World().applier.check_proposal(kind, data)
+
+
+@pytest.mark.parametrize(
+    "data", [encode(1, PUT, 1, "joe"), encode(1, v3.Revert(b"a", b"", 1, False))]
+)
+def test_proposal_is_refused_until_all_members_understand_it(data):
+    world = World()
+    world.run(Publish(FIRST.id, "first", (), 1))
+    with pytest.raises(ValueError, match="version"):
+        world.applier.check_proposal(NORMAL, data)
+    world.run(Publish(FIRST.id, "first", (), 2))
+    world.applier.check_proposal(NORMAL, data)
 
 
 def test_valid_proposals_are_accepted():

@@ -96,3 +96,13 @@ def test_ttl_does_not_depend_on_wall_clocks(wrong_seconds: int):
     assert event.node is not None
     assert event.node.expiration == (NOW + 10 * SECOND, wall_time + 10 * SECOND)
     assert b'"ttl":10,' in event.body()
+
+
+@pytest.mark.parametrize("limit", range(3))
+def test_expiry_removes_no_more_keys_than_its_limit(limit: int):
+    """Members of all releases must stop at the same key."""
+    state = V2State()
+    for path in ("/a", "/b", "/c"):
+        execute(state, Set(path, "", False, TTL, False))
+    state.expire(NOW + 5 * SECOND, limit)
+    assert state.store.node_count == 3 - limit

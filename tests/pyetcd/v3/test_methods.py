@@ -205,6 +205,19 @@ def test_token_of_roots_previous_password_can_neither_read_nor_change_anything(w
         assert not outcome.shows_user
 
 
+def test_only_logins_leases_and_status_requests_accept_the_token_of_a_previous_password():
+    assert {name for name, row in METHODS.items() if row.touches is Touches.NEITHER} == {
+        *("Auth.Authenticate", "Lease.LeaseGrant", "Lease.LeaseKeepAlive", "Lease.LeaseLeases"),
+        *("Auth.AuthStatus", "Cluster.MemberList", "Maintenance.Status", "History.Moment"),
+        *("Health.Check", "Health.Watch"),
+    }
+
+
+def test_only_health_checks_are_served_before_the_users_are_loaded():
+    early = [name for name, row in METHODS.items() if row.served is Served.STARTING]
+    assert early == ["Health.Check", "Health.Watch"]
+
+
 @every_row
 def test_learner_serves_only_the_methods_that_the_table_allows_and_changes_nothing(world, row):
     for request in requests_for(row):

@@ -70,6 +70,10 @@ class AuthWorld:
         self.administrators = V3Auth()
         self.guard = Guard(self.auth, self.passwords, self.administrators)
         self.proposals: list[tuple[Command, Done, int]] = []
+        # The deadline of each proposal, and whether it was tied to its client
+        self.attempts: list[tuple[int, bool]] = []
+        # The deadline of each proposal that sets a TTL
+        self.timed_deadlines: list[int] = []
         self.readers: list[ReadDone] = []
         # What the event loop would call in its next requester.
         self.soon: list[Callable[[], object]] = []
@@ -117,6 +121,7 @@ class AuthWorld:
         return NOW
 
     def timed(self, done, last_sweep=0):
+        self.timed_deadlines.append(last_sweep)
         return lambda result: done(result, 0)
 
     def latest_cluster_time(self) -> int:
@@ -125,6 +130,7 @@ class AuthWorld:
     def propose(
         self, command: Command, done: Done, last_sweep: int = 0, client: object = None
     ) -> None:
+        self.attempts.append((last_sweep, client is not None))
         self.proposals.append((command, done, self.auth.revision_in_force))
 
     def read_index(
@@ -150,7 +156,8 @@ class AuthWorld:
 
     def time_out(self) -> None:
         """Let all proposals time out."""
-        for _, done, _ in self.proposals:
+        proposals, self.proposals = self.proposals, []
+        for _, done, _ in proposals:
             done(RaftInternal("etcdserver: request timed out"))
 
     def settle(self) -> None:
@@ -211,6 +218,7 @@ class AuthWorld:
         """Send a request and return the answer."""
         wire = self.begin(method, path, *arguments, **keywords)
         self.settle()
+        assert not wire.crashes, wire.crashes
         return wire.response(method)
 
     def document(self, *arguments: Any, **keywords: Any) -> Any:

@@ -1,6 +1,6 @@
 """Calls every route as every kind of caller, and compares the denials with a model."""
 
-from itertools import product
+from itertools import count, product
 
 import pytest
 
@@ -11,7 +11,8 @@ from pyetcd.v2.commands import CreateRole, DeleteRole, DeleteUser, Set, UpdateUs
 from pyetcd.v3.machine import commands as v3
 from tests.pyetcd.fake_server import FakeServer
 from tests.pyetcd.server.applied import change_auth
-from tests.pyetcd.v2.api.auth_world import EVERYTHING, AuthWorld, hash_of
+from tests.pyetcd.v2.api.auth_world import EVERYTHING, AuthWorld, authorization, hash_of
+from tests.support.awkward_names import near_misses
 
 METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE")
 PUBLIC_READS = ("/v2/members", "/v2/machines", "/v2/stats/", "/v2/auth/enable")
@@ -109,6 +110,7 @@ def test_member_that_is_not_ready_serves_no_keys_and_changes_nothing(knows_users
                 wire.disconnect()
             member.held.pop()(None if has_left else RaftInternal("timed out"))
             assert statuses(wire, method) == ([] if has_left else [500])
+            assert has_left or method == "HEAD" or b"timed out" in wire.sent
     assert member.server.waiting == member.server.readers == []
 
 
@@ -166,7 +168,7 @@ QUERIES = {
 def test_request_needs_its_kind_of_permission_and_a_wildcard_to_be_recursive(method, who):
     """As in etcd, a guest needs no wildcard, and users do not have the guests' permissions."""
     own, other = ("some", "guest") if who else ("guest", "some")
-    world = AuthWorld().with_role(own, ("/r", "/r-dir/*"), ("/w", "/w-dir/*"))
+    world = AuthWorld().with_role(own, ("/r", "/r-dir/*", "/*/y*"), ("/w", "/w-dir/*", "/*x"))
     world.with_role(other, *EVERYTHING).with_user("joe", "some").enabled(guests=True)
     granted = "/r" if method in ("GET", "HEAD") else "/w"
     keys = map("".join, product(("/r", "/w"), ("", "/", "/x", "-dir", "-dir/", "-dir/x/y")))
@@ -190,3 +192,23 @@ def test_recursive_request_in_flight_still_needs_its_wildcard(method, query, rec
     world.other(CreateRole("some", (("/d",), ("/d",)), None, None))
     world.settle()
     assert (statuses(wire, method) == [401]) == recursive
+
+
+def test_listing_that_waits_for_a_time_slice_is_checked_again():
+    world = AuthWorld().enabled(guests=True)
+    world.scheduler.clock = count().__next__  # The first listing uses up the time slice.
+    wires = [world.begin("GET", "/v2/keys/") for _ in range(2)]
+    world.other(DeleteRole("guest"))
+    world.settle()
+    assert statuses(wires[1]) == [401]
+
+
+def test_similar_names_passwords_and_headers_grant_nothing_even_after_a_login():
+    world, header = AuthWorld().enabled(), authorization("root")
+    assert world.ask("GET", "/v2/keys/a", who="root").status == 404
+    similar = [header.replace("cm9v", "cm9V"), header[:-4], header.replace("Basic", "Bearer")]
+    for name, password in zip(near_misses("root"), near_misses("pw-root"), strict=True):
+        world.with_role(name, (), ()).with_user(name, name)
+        similar += map(authorization, [name, f"{name}:pw-root", f"root:{password}"])
+    for wrong, path in product(similar, ["/v2/keys/a", "/v2/auth/users"]):
+        assert world.ask("GET", path, headers=(wrong,)).status == 401, wrong

@@ -87,7 +87,9 @@ def test_write_takes_effect_only_if_all_its_conditions_hold_and_lasts_for_its_tt
             assert 400 <= rejecting.ask(*request).status < 500, query
             continue
         client, restored = client_with(nodes), client_with({"/stale": ("old", 1)})
+        client.store.watch("/k", (events := []).append)
         assert client.ask(*request).status in (200, 201), query
+        assert bool(events) != ("refresh" in options and "/k" in nodes), query
         finish(restored.server.state.restore_in_steps(client.server.state.capture()))()
         for member in (client, restored):
             assert member.ask("DELETE", "/k?prevIndex=2").status >= 400, query

@@ -116,10 +116,13 @@ def test_unknown_user_or_role_is_404(path, message):
         ({"user": "a", "grant": ["r"], "password": "p"}, 404, "auth: User a does not exist."),
         ({"user": "b", "password": "p"}, 400, "User JSON name does not match the name in the URL"),
         (None, 400, "User JSON name does not match the name in the URL"),
-        (
-            {"user": "a", "roles": ["r"], "revoke": ["s"]},
-            400,
-            "User JSON contains both roles and grant/revoke",
+        *(
+            (
+                {"user": "a", "roles": ["r"], change: ["s"]},
+                400,
+                "User JSON contains both roles and grant/revoke",
+            )
+            for change in ("grant", "revoke")
         ),
         ({"user": "a", "password": 5}, 400, "Invalid JSON in request body."),
         ({"user": "a", "roles": "r"}, 400, "Invalid JSON in request body."),
@@ -244,7 +247,7 @@ def test_role_update_applies_all_its_grants_and_revocations():
         world = AuthWorld().with_role("r", *map(tuple, old.values()))
         grant = {kind: [f"/{kind}", f"/{kind}/*"] for kind in granted}
         revoke = {kind: old[kind][:2] for kind in revoked}
-        body = {"role": "r", "grant": {"kv": grant}, "revoke": {"kv": revoke}}
+        body = {"role": "r", "grant": {"kv": grant} if grant else None, "revoke": {"kv": revoke}}
         world.ask("PUT", ROLES + "/r", body)
         found = world.document("GET", ROLES + "/r")["permissions"]["kv"]
         for kind in kinds:
@@ -333,14 +336,31 @@ def test_revocation_during_password_hashing_is_noticed():
     assert "b" not in world.auth.users
 
 
-def test_user_change_is_proposed_again_after_a_concurrent_change():
-    world = AuthWorld().with_user("a").enabled()
-    wire = world.begin("DELETE", USERS + "/a", who="root")
+@pytest.mark.parametrize("times_out", [False, True])
+@pytest.mark.parametrize(
+    ("method", "path", "body", "status"),
+    [
+        ("PUT", USERS + "/b", {"user": "b", "password": "p", "roles": ["r"]}, 200),
+        ("DELETE", USERS + "/a", b"", 200),
+        ("PUT", "/v2/keys/a", b"value=1", 201),
+        ("PUT", "/v2/keys/a?ttl=5", b"", 201),
+        ("POST", "/v2/keys/a", b"", 201),
+        ("DELETE", "/v2/keys/a", b"", 404),
+    ],
+)
+def test_skipped_write_keeps_its_deadline_and_is_not_repeated_after_a_timeout(
+    method, path, body, status, times_out
+):
+    world = AuthWorld().with_user("a")
+    wire = world.begin(method, path, body, who="root")
     world.passwords.run()
-    world.with_user("b")
+    world.enabled().commit()
+    if times_out:
+        world.commit = world.time_out
     world.settle()
-    assert wire.response("DELETE").status == 200
-    assert "a" not in world.auth.users
+    assert wire.response(method).status == (500 if times_out else status)
+    assert world.attempts == [(0, True), (1, True)]
+    assert world.timed_deadlines == ([0, 1] if "ttl" in path else [])
 
 
 def test_concurrent_changes_need_few_log_entries():

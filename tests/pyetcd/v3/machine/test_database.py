@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 from functools import partial
 
+import msgpack
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -15,10 +16,12 @@ from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RangeRe
 from pyetcd.protocol.messages.rpc import TxnRequest as Txn
 from pyetcd.protocol.messages.storage import StoredLease
 from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.snapshot_head import SNAPSHOT_FORMAT
 from pyetcd.v3.machine.commands import AddRole, AddUser, EnableAuth, GrantPermission, GrantRole
 from pyetcd.v3.machine.database import (
     BadDatabase,
     DatabaseFile,
+    Extra,
     read_applied,
     read_auth,
     read_cluster_id,
@@ -156,6 +159,9 @@ def test_users_survive_a_round_trip() -> None:
         GrantPermission("ü", b"a", b"b", Type.WRITE),
         GrantPermission("ü", b"c", b"\0", Type.READWRITE),
         GrantRole("nobody", "ü"),
+        AddRole("reader"),
+        GrantPermission("reader", b"a", b"", Type.READ),
+        GrantRole("nobody", "reader"),
     ]
     for command in commands:
         change_auth(auth, command, NOW)
@@ -212,6 +218,13 @@ def test_only_a_database_with_the_v2_state_names_its_cluster() -> None:
     file = DatabaseFile(Store().freeze(), V3Auth(), CLUSTER, 1, 1, v2=([b"v2"], [b"v2"]))
     list(file.prepare())
     assert (read_cluster_id(opened(file.chunks())), read_cluster_id(saved(Store()))) == (1, 0)
+
+
+@pytest.mark.parametrize("index", [11, 12, 13])
+def test_recorded_expirations_are_ignored_once_etcd_may_have_renewed_the_leases(index: int) -> None:
+    rows = [(bytes(8), msgpack.packb(Extra(SNAPSHOT_FORMAT, NOW, 12, {7: NOW})))]
+    extra, _ = read_extra(database(pyetcd=rows, meta=[(b"consistent_index", index.to_bytes(8))]))
+    assert extra.expirations == ({7: NOW} if index == 12 else {})
 
 
 def test_quirks_of_etcd_databases_are_understood() -> None:

@@ -10,12 +10,13 @@ from pyetcd.protocol.messages import DecodeError, browse, history, lease, mainte
 from pyetcd.protocol.messages import auth_service as auth
 from pyetcd.protocol.messages.auth import Permission, Type
 from pyetcd.protocol.messages.lock import LockRequest
-from pyetcd.protocol.v3_errors import PERMISSION_REFUSED
+from pyetcd.protocol.v3_errors import AUTH_FAILED, INVALID_TOKEN, PERMISSION_REFUSED
 from pyetcd.v3.methods import METHODS
 from tests.pyetcd.v3.filled import filled
 from tests.pyetcd.v3.services.clients import Client
-from tests.pyetcd.v3.services.secured import Secured, secured
+from tests.pyetcd.v3.services.secured import Secured, authenticate, secured
 from tests.pyetcd.v3.shapes import every, operation, placements, request_in
+from tests.support.awkward_names import near_misses
 
 pytestmark = pytest.mark.slow
 
@@ -24,6 +25,7 @@ KEYS = [b"b", b"c", b"d", b"e", b"f"]
 READABLE, WRITABLE = {b"b", b"c", b"d"}, {b"b", b"d", b"e"}
 RANGES = [(key, end) for key in KEYS[:4] for end in (b"", b"\0", *KEYS[KEYS.index(key) + 1 :])]
 LEASES = dict(enumerate([(), (b"d",), (b"c", b"d"), (b"d", b"e"), (b"d", b"f")], start=1))
+LEASES[-1] = (b"c",)  # Clients may choose negative IDs.
 LEASE_IDS = [0, *LEASES, 99]
 READ = rpc.RangeRequest(b"d")
 # The methods that have no key, and that a user without permissions may call
@@ -90,6 +92,9 @@ def shapes_of(kind: type, **choices: Any) -> Iterator[Any]:
     elif hasattr(kind(), "range_end") and not hasattr(kind(), "role"):
         for key, end in RANGES:
             yield from every(kind, key=[key], range_end=[end], **choices)
+            for name, declared in kind().fields().items():
+                if isinstance(declared, range) or name == "only":
+                    yield kind(key=key, range_end=end, **{name: [2] if name == "only" else 1})
     elif kind.__name__.startswith("Lease") and kind is not lease.LeaseGrantRequest:
         yield from every(kind, ID=LEASE_IDS) if hasattr(kind(), "ID") else ()
 
@@ -140,8 +145,8 @@ def test_transaction_needs_permission_for_each_comparison_wherever_it_is(world):
 
 
 def test_listing_leases_needs_permission_for_the_keys_of_all_of_them(world):
-    for lease_id in reversed(LEASES):
-        keys = {key for other in range(1, lease_id + 1) for key in LEASES[other]}
+    for lease_id in sorted(LEASES, reverse=True):
+        keys = {key for other in LEASES if other <= lease_id for key in LEASES[other]}
         (is_denied,) = denials(world, "Lease.LeaseLeases", [lease.LeaseLeasesRequest()])
         assert is_denied != (keys <= READABLE)
         world.as_root(lease.LeaseRevokeRequest(lease_id))
@@ -196,14 +201,18 @@ def test_role_shows_every_range_that_it_grants(world):
     assert shown == [Permission(Type.WRITE, key, bytes([key[0] + 1])) for key in sorted(WRITABLE)]
 
 
-def test_lagging_member_honors_an_earlier_revocation_in_reads_and_writes_of_keys_and_users():
+@pytest.mark.parametrize("login", ["token", "certificate", "before auth"])
+def test_lagging_member_honors_an_earlier_revocation_in_reads_and_writes_of_keys_and_users(login):
     world = secured(3)
     world.as_root(auth.AuthUserGrantRoleRequest("alice", "root"))
+    if login == "before auth":
+        world.as_root(auth.AuthDisableRequest())
     world.cluster.run(0.5)
     follower = Client(world.cluster, world.cluster.followers[0])
     world.cluster.block(world.client.member, follower.member)
     for role in ("root", "r"):
         world.as_root(auth.AuthUserRevokeRoleRequest("alice", role))
+    world.as_root(auth.AuthEnableRequest())
     requests = [
         (name, filled(row.method.request, flags=False))
         for name, row in METHODS.items()
@@ -212,7 +221,10 @@ def test_lagging_member_honors_an_earlier_revocation_in_reads_and_writes_of_keys
     ]
     for part in (READ, rpc.PutRequest(b"a"), rpc.DeleteRangeRequest(b"a")):
         requests += [("KV.Txn", txn) for txn in placements(part, READ)]
-    calls = [(name, follower.begin(name, request, token=world.alice)) for name, request in requests]
+    requests.append(("Maintenance.Snapshot", maintenance.SnapshotRequest()))
+    requests.append(("Maintenance.Alarm", filled(maintenance.AlarmRequest, flags=True)))
+    alice = {"token": world.alice} if login == "token" else {"common_name": "alice"}
+    calls = [(name, follower.begin(name, request, **alice)) for name, request in requests]
     world.cluster.heal()
     world.cluster.run(3)
     for name, call in calls:
@@ -265,3 +277,53 @@ def test_listings_are_those_of_a_cluster_that_has_only_the_readable_keys():
 
     for readable in (names[::2], names[1::2]):
         assert listings(names, readable) == listings(readable, readable)
+
+
+@pytest.mark.parametrize("pause_seconds", [0, 0.1])
+@pytest.mark.parametrize("lease_id", [2, 3])
+def test_permitted_renewal_does_not_admit_the_next_one_on_its_stream(
+    world, lease_id, pause_seconds
+):
+    call, stream = world.client.open("Lease.LeaseKeepAlive", token=world.alice)
+    stream.on_message(rpc.LeaseKeepAliveRequest(2))
+    world.cluster.run(pause_seconds)
+    world.client.store.put(rpc.PutRequest(b"f", lease=lease_id))
+    stream.on_message(rpc.LeaseKeepAliveRequest(lease_id))
+    world.cluster.run(0.1)
+    assert call.ended == PERMISSION_REFUSED
+
+
+@pytest.mark.parametrize("end", [b"\0\0", b"c", b"d"])
+def test_range_that_ends_before_its_start_reaches_no_key(world, end):
+    """It needs permission only for its start."""
+    revision = world.client.store.revision
+    for name, request, field in (
+        ("KV.Range", rpc.RangeRequest(b"d", end), "count"),
+        ("KV.Range", rpc.RangeRequest(b"d", end, revision=revision - 1), "kvs"),
+        ("KV.DeleteRange", rpc.DeleteRangeRequest(b"d", end), "deleted"),
+        ("History.Changes", history.ChangesRequest(b"d", end), "events"),
+        ("History.Compare", history.CompareRequest(b"d", end, from_revision=1), "count"),
+        ("History.Revert", history.RevertRequest(b"d", end, 1), "keys"),
+    ):
+        assert not getattr(world.client.ask(name, request, token=world.alice), field), name
+
+
+def test_similar_names_passwords_and_tokens_grant_nothing():
+    world, write = secured(), rpc.PutRequest(b"secret")
+    ask = world.client.ask
+    assert len(world.root) >= 22, "a token needs 128 random bits"
+    for name, password, token in zip(*map(near_misses, ("root", "pw", world.root)), strict=True):
+        assert authenticate(world.client, name) == AUTH_FAILED
+        assert authenticate(world.client, "root", password) == AUTH_FAILED
+        assert ask("KV.Put", write, token=token, common_name="root") == INVALID_TOKEN
+        assert ask("KV.Put", write, common_name=name) == PERMISSION_REFUSED
+        world.as_root(auth.AuthUserAddRequest(name, "pw"))
+        world.as_root(auth.AuthRoleAddRequest(name))
+        assert world.as_root(auth.AuthUserGrantRoleRequest(name, name)).header
+        assert ask("KV.Put", write, token=authenticate(world.client, name)) == PERMISSION_REFUSED
+
+
+def test_permission_of_an_unknown_type_grants_nothing(world):
+    world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(len(Type), b"f")))
+    check(world, "KV.Range", [rpc.RangeRequest(b"f")])
+    check(world, "KV.Put", [rpc.PutRequest(b"f")])

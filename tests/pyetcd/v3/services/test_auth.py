@@ -333,7 +333,8 @@ def test_alarm_does_not_bypass_permission_checks():
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_permission_is_checked_again_when_a_transaction_has_been_measured():
+@pytest.mark.parametrize("failure", [[], [RequestOp(request_put=PutRequest(b"a"))]])
+def test_permission_is_checked_again_when_a_transaction_has_been_measured(failure):
     world = secured()
     world.client.store.put(PutRequest(b"z", bytes(40_000_000)))
     for number in range(300):
@@ -341,7 +342,7 @@ def test_permission_is_checked_again_when_a_transaction_has_been_measured():
     grant = AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"b", b"c"))
     assert world.client.ask("Auth.RoleGrantPermission", grant, token=world.root).header
     keys = RangeRequest(b"b", b"c", serializable=True)
-    txn = TxnRequest(success=[RequestOp(request_range=keys)] * 2)
+    txn = TxnRequest(success=[RequestOp(request_range=keys)] * 2, failure=failure)
     token = authenticate(world.client, "alice")
     assert world.client.ask("KV.Txn", txn, token=token).succeeded
     call = world.client.begin("KV.Txn", txn, token=token)

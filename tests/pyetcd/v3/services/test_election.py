@@ -2,7 +2,7 @@ from itertools import count
 
 import pytest
 
-from pyetcd.base.scheduler import SLICE_SECONDS
+from pyetcd.base.scheduler import SLICE_SECONDS, finish
 from pyetcd.protocol.messages import Message
 from pyetcd.protocol.messages.election import (
     CampaignRequest,
@@ -131,6 +131,12 @@ def test_leader_is_the_first_candidate_whatever_its_key_and_its_later_values(lea
     cluster.run(0.1)
     assert (found.key, found.lease) == (leader.key, leases[0])
     assert (values(observer), rival.ended) == ([b"still first"], None)
+    client.store.install(finish(client.store.restore_in_steps(client.store.capture())))
+    cluster.run(0.1)
+    assert (values(observer), rival.ended) == ([], None)
+    for call in (observer, rival):
+        call.cancel()
+    assert client.store.watcher_count == 0
 
 
 def test_second_campaign_of_leader_changes_its_value():

@@ -35,6 +35,7 @@ from pyetcd.protocol.messages.rpc import (
 from pyetcd.protocol.v3_errors import (
     CLOCKS_DISAGREE,
     COMPACTED,
+    KEY_NOT_PROVIDED,
     NO_SPACE,
     OLD_AUTH_REVISION,
     PERMISSION_REFUSED,
@@ -303,7 +304,10 @@ def test_undo_reverses_only_the_given_revisions():
 @pytest.mark.parametrize(
     ("revision", "only", "error"),
     [
+        (0, [], "a revision is missing"),
+        (-1, [], "a revision is missing"),
         (0, [1], '"only" takes'),
+        (0, [2] * 50_000, "has been compacted"),
         (3, [4], '"only" takes'),
         (0, [4] * 50_001, '"only" takes'),
         (0, [3, 4], "has been compacted"),
@@ -315,6 +319,7 @@ def test_invalid_undo_changes_nothing(revision: int, only: list[int], error: str
     client.ask("KV.Compact", CompactionRequest(3))
     _, text = ask(client, RevertRequest(*FOLDER, revision=revision, only=only))
     assert error in text
+    assert ask(client, RevertRequest(b"", b"\0", 3)) == KEY_NOT_PROVIDED
     assert client.store.revision == 4
 
 
@@ -330,7 +335,7 @@ def expected_outcome(key: bytes, old: Any, now: Any, request: RevertRequest) -> 
         (old == now, None),
         (lease not in (0, old_lease) and (lease == lock_lease or not request.only), Outcome.IN_USE),
         (old is None, Outcome.DELETE),
-        (old_lease == lock_lease, Outcome.IN_USE if now else Outcome.LOCK),
+        (old_lease == lock_lease != 0, Outcome.IN_USE if now else Outcome.LOCK),
         (old_lease == EXPIRED and not request.without_lease, Outcome.LEASE_ENDED),
         (old_lease == FOREIGN, Outcome.NOT_PERMITTED),
     ]
@@ -355,7 +360,7 @@ def test_revert_respects_every_combination_of_leases_and_locks(
     nows = [None, *product([b"old", b"new"], [0, OWN, OTHER])]
     cases = {
         b"f/%d/%x" % (number, lock): (old, now)
-        for number, (lock, old, now) in enumerate(product([OWN, EXPIRED], olds, nows))
+        for number, (lock, old, now) in enumerate(product([0, OWN, EXPIRED], olds, nows))
     }
     outside = {b"f": (None, (b"", 0)), b"f0": (None, (b"", 0)), b"z": [(b"", FOREIGN)] * 2}
     for step in (0, 1):
@@ -489,13 +494,14 @@ def test_undo_keeps_the_only_copy_of_a_value_that_several_old_names_had():
     assert contents(client) == {"a": "default", "b": "default", "x": "1"}
 
 
-def test_undo_of_a_rename_skips_a_new_name_that_has_changed_since():
+@pytest.mark.parametrize("value", ["edited", "1"])
+def test_undo_of_a_rename_skips_a_new_name_that_has_changed_since(value):
     client = start(a="1", b="2")
     moved = rename(client, a="x", b="y")
     put(client, "a", "default")
-    put(client, "x", "edited")
+    put(client, "x", value)
     assert not kept(ask(client, RevertRequest(*FOLDER, only=[moved])))
-    assert contents(client) == {"a": "default", "b": "2", "x": "edited"}
+    assert contents(client) == {"a": "default", "b": "2", "x": value}
 
 
 def test_copy_of_an_overwritten_value_is_not_a_rename():
@@ -520,7 +526,8 @@ def test_undo_is_complete_if_the_old_name_has_the_value_again():
 def test_new_name_is_deleted_only_after_its_old_name_is_restored():
     client = start(a="1")
     moved = rename(client, a="x")
-    assert kept(ask(client, RevertRequest(b"f/x", only=[moved]))) == {"x": "a"}
+    response = ask(client, RevertRequest(b"f/x", only=[moved]))
+    assert (kept(response), outcomes(response)) == ({"x": "a"}, {"x": Outcome.CHANGED_SINCE})
     for key in (b"f/a", b"f/x"):
         assert ask(client, RevertRequest(key, only=[moved])).left_out == 0
     assert contents(client) == {"a": "1"}
@@ -544,15 +551,31 @@ def test_undo_of_several_renames_loses_no_value(seed: int):
     assert seed % 3 or contents(client) == before
 
 
-def test_revert_keeps_the_new_name_if_a_program_has_leased_the_old_one():
-    client = start(a="1", b="2")
-    before = client.store.revision
+@pytest.mark.parametrize("leased", ["a", "ac"])
+def test_revert_keeps_the_new_name_if_a_program_has_leased_the_old_one(leased):
+    client = start(a="1", b="2", c="3")
+    before, expected = client.store.revision, contents(client)
     put(client, "b", "unwanted")
-    rename(client, a="x", b="y")
+    rename(client, a="A", b="B")
+    rename(client, c="C")
     put(client, "unrelated", "1")
-    put(client, "a", "busy", client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID)
-    assert kept(ask(client, RevertRequest(*FOLDER, before))) == {"x": "a"}
-    assert contents(client) == {"a": "busy", "b": "2", "x": "1"}
+    for key in leased:
+        put(client, key, "busy", client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID)
+        expected |= {key: "busy", key.upper(): expected[key]}
+    response = ask(client, RevertRequest(*FOLDER, before))
+    assert kept(response) == {key.upper(): key for key in leased}
+    assert {outcomes(response)[key] for key in kept(response)} == {Outcome.IN_USE}
+    assert contents(client) == expected
+
+
+def test_revert_to_just_after_a_rename_restores_a_new_name_that_has_lost_its_lease():
+    client = start()
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 7))
+    put(client, "a", "1", 7)
+    moved = rename(client, a="x")
+    put(client, "x", "1")
+    put(client, "a", "busy", 7)
+    assert outcomes(ask(client, RevertRequest(*FOLDER, moved)))["x"] == Outcome.PUT
 
 
 def test_revert_deletes_a_new_name_that_no_longer_has_the_renamed_value():
@@ -613,6 +636,17 @@ def test_write_during_the_undo_of_a_rename_counts_as_an_earlier_one(monkeypatch,
             ask(client, kind(key))
         results.append((ask(client, RevertRequest(*FOLDER, only=[moved])).keys, contents(client)))
     assert results[0] == results[1]
+
+
+@pytest.mark.parametrize("target", [{"revision": 2}, {"only": [4]}], ids=str)
+def test_only_the_undo_of_a_rename_can_be_held_up_by_other_writers(monkeypatch, target):
+    client = start(a="1")
+    client.member.server.cluster.command_version = 3
+    rename(client, a="x")
+    put(client, "x", "2")
+    after_planning(monkeypatch, client, writes := [PutRequest(b"f/x", b"3")] * 2)
+    assert ask(client, RevertRequest(*FOLDER, **target)).header
+    assert len(writes) == 1
 
 
 def test_revert_fails_if_its_keys_keep_changing(monkeypatch):

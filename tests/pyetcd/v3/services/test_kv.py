@@ -9,6 +9,7 @@ from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.protocol.messages.maintenance import StatusRequest
 from pyetcd.protocol.messages.parts import binary_pieces, json_pieces, measure
 from pyetcd.protocol.messages.rpc import (
+    CompactionRequest,
     Compare,
     CompareTarget,
     DeleteRangeRequest,
@@ -23,7 +24,9 @@ from pyetcd.protocol.messages.rpc import (
     TxnResponse,
 )
 from pyetcd.protocol.v3_errors import (
+    COMPACTED,
     INVALID_ARGUMENT,
+    KEY_NOT_PROVIDED,
     NO_LEADER,
     NOT_SENT,
     PROPOSAL_TIMED_OUT,
@@ -34,6 +37,7 @@ from pyetcd.protocol.v3_errors import (
     V3Error,
 )
 from pyetcd.server.requests import proposals
+from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services.pagination import divided
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from tests.pyetcd.server.cluster import SimulatedCluster
@@ -437,3 +441,22 @@ def test_write_that_reached_no_leader_times_out_with_an_error_that_clients_retry
     cluster.heal()
     cluster.run(3)
     assert client.ask("KV.Range", RangeRequest(b"a")).count == 0
+
+
+def test_compaction_discards_exactly_the_revisions_before_a_valid_one():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for _ in range(3):
+        client.ask("KV.Put", PutRequest(b"a"))
+    for revision, oldest in ((-1, 1), (0, 1), (5, 1), (3, 3), (2, 3), (4, 4)):
+        client.ask("KV.Compact", CompactionRequest(revision, physical=revision == 3))
+        for read in range(1, 5):
+            response = client.ask("KV.Range", RangeRequest(b"a", revision=read))
+            assert (response == COMPACTED) == (read < oldest), revision
+
+
+def test_request_without_a_key_is_rejected_instead_of_covering_all_keys():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for name in ("KV.Range", "KV.RangeStream", "KV.DeleteRange"):
+        assert client.ask(name, METHODS[name].method.request(b"", b"\0")) == KEY_NOT_PROVIDED

@@ -32,7 +32,7 @@ from tests.pyetcd.v3.services.clients import RecordedCall
 from tests.pyetcd.v3.services.locks import lock, start
 from tests.pyetcd.v3.services.secured import REVOCATION, authenticate, secured
 from tests.pyetcd.v3.services.watches import create
-from tests.pyetcd.v3.shapes import operation
+from tests.pyetcd.v3.shapes import every, operation
 
 pytestmark = [pytest.mark.slow, pytest.mark.sources_only("replaces methods of the server")]
 
@@ -147,23 +147,29 @@ def test_write_gets_an_error_that_clients_retry_only_if_it_was_never_sent(monkey
 
 
 @pytest.mark.parametrize("revoked", [(b"l/", b"l/1"), (b"l/1", b"l/2"), (b"l/2", b"l0")])
-def test_open_call_needs_to_keep_its_read_permission_for_its_whole_range(revoked):
+@pytest.mark.parametrize("has_token", [True, False])
+def test_open_call_needs_to_keep_its_read_permission_for_its_whole_range(revoked, has_token):
     world = secured()
+    alice = {"token": world.alice} if has_token else {"common_name": "alice"}
     for part in pairwise([b"l/", b"l/1", b"l/2", b"l0"]):
         world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(Type.READWRITE, *part)))
     for lease_id in (1, 2):
         world.as_root(lease.LeaseGrantRequest(60, lease_id))
     held = world.as_root(LockRequest(b"l", 2))
-    watch, stream = world.client.open("Watch.Watch", token=world.alice)
-    stream.on_message(rpc.WatchRequest(rpc.WatchCreateRequest(b"l/", b"l0")))
-    observer = world.client.begin("Election.Observe", LeaderRequest(b"l"), token=world.alice)
-    waiter = world.client.begin("Lock.Lock", LockRequest(b"l", 1), token=world.alice)
+    watch, stream = world.client.open("Watch.Watch", **alice)
+    shapes = [
+        *every(rpc.WatchCreateRequest, key=[b"l/"], range_end=[b"l0"], start_revision=[0, 1, 4])
+    ]
+    for shape in shapes:
+        stream.on_message(rpc.WatchRequest(shape))
+    observer = world.client.begin("Election.Observe", LeaderRequest(b"l"), **alice)
+    waiter = world.client.begin("Lock.Lock", LockRequest(b"l", 1), **alice)
     world.cluster.run(0.1)
-    assert [len(call.take()) for call in (watch, observer, waiter)] == [2, 1, 0]
+    assert [bool(call.take()) for call in (watch, observer, waiter)] == [True, True, False]
     world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(Type.WRITE, *revoked)))
     world.as_root(UnlockRequest(held.key))
     world.cluster.run(0.1)
-    assert [(message.canceled, message.events) for message in watch.messages] == [(True, [])]
+    assert [message.canceled for message in watch.messages] == [True] * len(shapes)
     for call in (observer, waiter):
         assert (call.ended[1], call.messages) == (PERMISSION_REFUSED[1], [])
 

@@ -1,5 +1,7 @@
 """A member that is cut off serves no read from its own data, unless the request allows that."""
 
+import re
+
 import pytest
 
 from pyetcd.protocol.messages import rpc
@@ -48,3 +50,6 @@ def test_every_linearizable_read_waits_for_a_quorum(is_leader):
     for request, call in zip(requests, calls, strict=True):
         assert (call.ended, call.messages) == (None, []), request
     assert client.ask("KV.Range", stale).header
+    cluster.run(10)
+    for request, call in zip(requests, calls, strict=True):
+        assert re.search("etcdserver: no leader|timed out|no connection", call.ended[1]), request

@@ -118,6 +118,9 @@ def test_token_is_root_outside_the_v3_api_exactly_if_it_is_root_inside(is_signed
             assert world.client.guard.is_root(header, name) == is_root, requests
             request = Mock(header={b"authorization": header.encode()}.get, common_name=name)
             assert is_signed or world.client.member.v3_api.is_root(request) == is_root
+    for header, name in product([None, b"\xff"], ["", "root"]):
+        request = Mock(header={b"authorization": header}.get, common_name=name)
+        assert world.client.member.v3_api.is_root(request) == ((header, name) == (None, "root"))
 
 
 @pytest.mark.sources_only("replaces the server of a member")

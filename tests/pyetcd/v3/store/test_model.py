@@ -1,6 +1,7 @@
 """Compares the store with the model, on random requests and on all short sequences."""
 
-from itertools import product
+from itertools import permutations, product
+from math import ceil
 
 import pytest
 from hypothesis import given, settings
@@ -29,7 +30,7 @@ keys = st.sampled_from([b"a", b"ab", b"b", b"c"])
 range_ends = st.sampled_from([b"", b"", b"ab", b"c", b"d", b"\0"])
 values = st.sampled_from([b"", b"1", b"2"])
 revisions = st.integers(-1, 9)
-lease_ids = st.integers(0, 2)
+lease_ids = st.integers(-1, 2)
 booleans = st.booleans()
 
 
@@ -102,7 +103,7 @@ steps = st.one_of(
     simple_puts,
     st.tuples(st.just("compact"), revisions),
     st.tuples(st.just("discard"), st.integers(1, 4)),
-    st.tuples(st.just("grant"), lease_ids, st.integers(1, 5)),
+    st.tuples(st.just("grant"), st.sampled_from([-1, 1, 2]), st.integers(1, 5)),
     st.tuples(st.just("revoke"), lease_ids),
     st.tuples(st.just("renew"), st.lists(lease_ids)),
     st.tuples(st.just("wait"), st.integers(1, 4)),
@@ -188,7 +189,7 @@ def compare_with_model(steps):
     store, model = Store(), Model()
     watches: list[Watch] = []
     now = 0
-    for id in (1, 2):
+    for id in (1, -1):
         store.grant_lease(id, 5, now)
         model.grant_lease(id, 5, now)
     for step in steps:
@@ -202,8 +203,8 @@ def compare_with_model(steps):
             case ("discard", limit):
                 store.discard(limit)
             case ("grant", id, ttl):
-                expected = result_of(model.grant_lease, id + 1, ttl, now)
-                assert result_of(store.grant_lease, id + 1, ttl, now) == expected
+                expected = result_of(model.grant_lease, id, ttl, now)
+                assert result_of(store.grant_lease, id, ttl, now) == expected
             case ("revoke", id):
                 expected = result_of(model.revoke_lease, id)
                 assert result_of(store.revoke_lease, id) == expected
@@ -246,15 +247,15 @@ def test_store_equals_model_after_random_requests(steps):
     compare_with_model(steps)
 
 
-# What can happen to the key `a` and its lease 1
+# What can happen to the key `a` and its lease -1. Clients may choose negative IDs.
 LEASE_EVENTS = [
-    *(shapes.operation(PutRequest(b"a", b"1", lease)) for lease in (0, 1, 2)),
+    *(shapes.operation(PutRequest(b"a", b"1", lease)) for lease in (0, -1, 1)),
     shapes.operation(PutRequest(b"a", b"2", ignore_lease=True)),
-    shapes.operation(PutRequest(b"a", lease=2, ignore_value=True)),
+    shapes.operation(PutRequest(b"a", lease=1, ignore_value=True)),
     *(shapes.operation(DeleteRangeRequest(b"a", end)) for end in (b"", b"c")),
-    ("grant", 0, 7),
-    ("revoke", 1),
-    ("renew", [3, 1]),
+    ("grant", -1, 7),
+    ("revoke", -1),
+    ("renew", [3, -1]),
     ("wait", 3),
     ("compact", 4),
     ("restore",),
@@ -264,18 +265,40 @@ LEASE_EVENTS = [
 @pytest.mark.slow
 @pytest.mark.parametrize("first", LEASE_EVENTS)
 def test_key_is_deleted_only_with_its_current_lease_after_any_three_events(first):
-    leases = {b"a": 1, b"b": 1, b"c": 2}
+    leases = {b"a": -1, b"b": -1, b"c": 1}
     puts = [shapes.operation(PutRequest(key, b"1", lease)) for key, lease in leases.items()]
     for events in product(LEASE_EVENTS, repeat=2):
-        compare_with_model([*puts, first, *events, ("wait", 2), ("revoke", 1)])
+        compare_with_model([*puts, first, *events, ("wait", 2), ("revoke", -1)])
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("leases", [[1], [0, 1, 2]])
+@pytest.mark.parametrize("leases", [[-1], [0, -1, 1]])
 @pytest.mark.parametrize(
-    "removal", [shapes.operation(DeleteRangeRequest(b"a1", b"b")), ("revoke", 1), ("wait", 5)]
+    "removal", [shapes.operation(DeleteRangeRequest(b"a1", b"b")), ("revoke", -1), ("wait", 5)]
 )
 def test_removal_covers_more_keys_than_fit_into_a_page_or_a_chunk(leases, removal):
     puts = [PutRequest(b"a%d" % n, lease=leases[n % len(leases)]) for n in range(1100)]
     fill = shapes.operation(TxnRequest(success=[*map(shapes.operation, puts)]))
     compare_with_model([fill, LEASE_EVENTS[0], ("compact", 3), ("restore",), removal, ("wait", 5)])
+
+
+def test_watchers_of_overlapping_ranges_receive_only_their_own_keys():
+    fill = TxnRequest(success=[shapes.operation(PutRequest(key)) for key in (b"a", b"b", b"c")])
+    writes = [*map(shapes.operation, [PutRequest(b"b"), fill, DeleteRangeRequest(b"a", b"d")])]
+    watches = [("watch", key, end, 1, 1) for key, end in ((b"a", b"c"), (b"b", b"d"), (b"b", b""))]
+    for order in permutations(fill.success):
+        fill.success = [*order]
+        compare_with_model([*watches, *writes, *watches])
+
+
+@pytest.mark.parametrize("key_count", [0, 2])
+def test_expiry_stops_once_its_leases_and_their_keys_reach_the_limit(key_count):
+    """Members of all releases must stop at the same lease."""
+    for limit in range(5):
+        store = Store()
+        for lease in range(1, 6):
+            store.grant_lease(lease, 1, 0)
+            for number in range(key_count):
+                store.put(PutRequest(b"%d/%d" % (lease, number), lease=lease))
+        store.expire(SECOND, limit)
+        assert store.expired_leases == 5 - len(store.leases) == ceil(limit / (1 + key_count))

@@ -172,12 +172,15 @@ def test_waiter_that_loses_its_permission_is_recorded_as_denied(world, records) 
     world.client.ask("Auth.RoleGrantPermission", grant, token=world.root)
     held = world.client.ask("Lock.Lock", LockRequest(b"l"), token=world.root)
     world.client.begin("Lock.Lock", LockRequest(b"l"), token=world.alice)
+    world.client.begin("Election.Observe", LeaderRequest(b"l"), token=world.alice)
     world.cluster.run(0.1)
     world.client.ask("Auth.UserDelete", auth.AuthUserDeleteRequest("alice"), token=world.root)
     records.take()
     world.client.ask("Lock.Unlock", UnlockRequest(held.key), token=world.root)
     world.cluster.run(0.1)
-    assert set(records.take("user", "method")) == {("denied", "alice", "Lock.Lock")}
+    assert set(records.take("user", "method")) == {
+        ("denied", "alice", method) for method in ("Lock.Lock", "Election.Observe")
+    }
 
 
 def test_listing_that_loses_its_permission_is_recorded_as_denied(world, records) -> None:

@@ -66,6 +66,8 @@ from raft import (
 from tests.pyetcd.server.applied import FIRST, META, NOW, OTHER, SECOND, World, waiter
 
 PUT = Set("/a", "1", False, None, False)
+# The applier finds a request without decoding its entry only if the ID has all 64 bits.
+OWN_ID = 1 << 63
 
 # ---------------------------------------------------------------------------------------- results
 
@@ -82,10 +84,10 @@ def test_result_is_returned_once_to_its_own_request():
 
 def test_entry_is_applied_as_logged_even_if_a_pending_request_has_the_same_id():
     world = World()
-    world.wait(7)
-    proposal = world.applier.waiters[7]
-    proposal.request_id, proposal.data = 7, encode(7, proposal.command)
-    world.applier.apply([world.entry(NORMAL, encode(7, PUT))])
+    world.wait(OWN_ID)
+    proposal = world.applier.waiters[OWN_ID]
+    proposal.request_id, proposal.data = OWN_ID, encode(OWN_ID, proposal.command)
+    world.applier.apply([world.entry(NORMAL, encode(OWN_ID, PUT))])
     assert world.store.node_count == 1
 
 
@@ -124,10 +126,10 @@ def test_write_is_applied_only_if_the_users_of_its_api_are_those_that_permitted_
     assert len({*revisions}) == 3
     for (known, permitted_at), (last, current) in combinations(enumerate(revisions), 2):
         world = World(V3State())
-        results, data = world.wait(7), encode(7, write, permitted_at)
-        proposal = world.applier.waiters[7]
+        results, data = world.wait(OWN_ID), encode(OWN_ID, write, permitted_at)
+        proposal = world.applier.waiters[OWN_ID]
         if is_own:
-            proposal.request_id, proposal.data = 7, data
+            proposal.request_id, proposal.data = OWN_ID, data
             proposal.command, proposal.auth_revision = write, permitted_at
         batch = [*(entry.data for entry in source.entries[1 : last + 2]), data]
         world.applier.apply([world.entry(NORMAL, data) for data in batch])

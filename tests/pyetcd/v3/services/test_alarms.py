@@ -1,5 +1,7 @@
 """Alarms: the one of the quota, and those of users."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from pyetcd.protocol.messages.cluster import MemberAddRequest, MemberRemoveRequest
@@ -22,7 +24,9 @@ from pyetcd.protocol.messages.rpc import (
     TxnRequest,
 )
 from pyetcd.protocol.v3_errors import CORRUPT, INVALID_ARGUMENT, NO_SPACE, TIMED_OUT
+from pyetcd.v3.machine.alarms import Alarm
 from pyetcd.v3.methods import METHODS
+from pyetcd.v3.orphaned_alarms import clear_orphaned_alarms
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v3.filled import filled
@@ -215,3 +219,9 @@ def test_unknown_alarm_is_refused(action: AlarmAction):
     cluster = SimulatedCluster(1)
     error = Client(cluster, cluster.leader).ask("Maintenance.Alarm", AlarmRequest(action, 1, 9))
     assert error == (INVALID_ARGUMENT, "there is no alarm 9")
+
+
+def test_removal_of_a_member_leaves_its_nospace_alarm_to_the_quota():
+    server, state = Mock(cluster=Mock(removed={9})), Mock(alarms={Alarm(9, AlarmType.NOSPACE)})
+    clear_orphaned_alarms(server, state)
+    assert not server.propose.called

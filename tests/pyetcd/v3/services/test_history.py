@@ -644,6 +644,7 @@ def test_only_the_undo_of_a_rename_can_be_held_up_by_other_writers(monkeypatch, 
     client.member.server.cluster.command_version = 3
     rename(client, a="x")
     put(client, "x", "2")
+    put(client, "a", "busy", client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID)
     after_planning(monkeypatch, client, writes := [PutRequest(b"f/x", b"3")] * 2)
     assert ask(client, RevertRequest(*FOLDER, **target)).header
     assert len(writes) == 1

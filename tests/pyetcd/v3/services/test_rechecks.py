@@ -8,7 +8,7 @@ from pyetcd.protocol.messages import auth_service as auth
 from pyetcd.protocol.messages import lease, rpc
 from pyetcd.protocol.messages.auth import Permission, Type
 from pyetcd.protocol.messages.election import LeaderRequest
-from pyetcd.protocol.messages.history import RevertRequest
+from pyetcd.protocol.messages.history import ChangesRequest, RevertRequest
 from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
 from pyetcd.protocol.messages.maintenance import SnapshotRequest
 from pyetcd.protocol.v2_errors import NotSent, RaftInternal
@@ -225,3 +225,22 @@ def test_call_is_checked_only_once_its_member_has_loaded_the_users(
         errors = {"auth": USER_NAME_EMPTY[1], "timeout": timeout, "disconnect": "context canceled"}
         assert (call.ended[1], call.messages) == (errors[outcome], []), row.name
     assert server.raft_index == index
+
+
+@pytest.mark.parametrize("name", ["Lock.Lock", "Election.Campaign", "Election.Observe"])
+def test_endless_call_can_be_cancelled_while_its_member_is_not_ready(monkeypatch, name):
+    (_, client), callbacks = start(), []
+    monkeypatch.setattr(client.member.server, "reasons", lambda _: [NOT_READY])
+    monkeypatch.setattr(RecordedCall, "on_cancel", callbacks.append)
+    client.begin(name, METHODS[name].method.request(b"l"))
+    assert callbacks
+
+
+def test_long_read_of_a_range_survives_the_loss_of_other_permissions():
+    world = secured()
+    world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"b")))
+    request = ChangesRequest(b"b", serializable=True)
+    call = world.client.begin("History.Changes", request, token=world.alice)
+    world.client.member.v3_state.auth.revoke("r", b"a", b"")
+    world.cluster.run(0.1)
+    assert call.ended == "OK"

@@ -302,3 +302,13 @@ def test_expiry_stops_once_its_leases_and_their_keys_reach_the_limit(key_count):
                 store.put(PutRequest(b"%d/%d" % (lease, number), lease=lease))
         store.expire(SECOND, limit)
         assert store.expired_leases == 5 - len(store.leases) == ceil(limit / (1 + key_count))
+
+
+@pytest.mark.slow
+def test_compaction_of_a_deletion_never_discards_or_revives_a_later_version():
+    put, deletion = map(shapes.operation, [PutRequest(b"a"), DeleteRangeRequest(b"a")])
+    other = shapes.operation(PutRequest(b"b"))
+    for revision, *events in product(
+        [3, 4, 5], *[[put, deletion, ("discard", 9), ("restore",)]] * 3
+    ):
+        compare_with_model([put, deletion, other, events[0], ("compact", revision), *events[1:]])

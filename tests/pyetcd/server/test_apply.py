@@ -1,6 +1,7 @@
 """Entries change the replicated state, in the same way on every member."""
 
-from itertools import combinations, count, permutations, product
+from contextlib import nullcontext
+from itertools import combinations, count, permutations, product, starmap
 from typing import Any, get_args, get_origin, get_type_hints
 
 import msgpack
@@ -23,13 +24,16 @@ from pyetcd.server.cluster.membership import (
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     DECLARED,
+    AddLearner,
     AddMember,
     BadCommand,
     Command,
     MemberChange,
+    PromoteMember,
     Publish,
     RaiseRevisions,
     RemoveMember,
+    ReplaceMember,
     SetVersion,
     StartBranch,
     Sync,
@@ -52,6 +56,7 @@ from pyetcd.v2.commands import (
 from pyetcd.v3.machine import commands as v3
 from pyetcd.v3.machine.state import V3State
 from raft import (
+    ADD_LEARNER,
     ADD_VOTER,
     CONFIG,
     NORMAL,
@@ -276,6 +281,27 @@ def test_proposal_is_refused_until_all_members_understand_it(data):
         world.applier.check_proposal(NORMAL, data)
     world.run(Publish(FIRST.id, "first", (), 2))
     world.applier.check_proposal(NORMAL, data)
+
+
+@pytest.mark.parametrize(
+    ("command", "changes"),
+    [
+        (AddMember(5, "", OTHER.peer_urls), [(ADD_VOTER, 5)]),
+        (AddLearner(5, OTHER.peer_urls, 1), [(ADD_LEARNER, 5)]),
+        (PromoteMember(5), [(ADD_VOTER, 5)]),
+        (RemoveMember(5), [(REMOVE, 5)]),
+        (ReplaceMember(5, 6, 2), [(ADD_LEARNER, 5), (REMOVE, 6)]),
+    ],
+)
+def test_membership_command_is_accepted_only_with_exactly_its_raft_changes(command, changes):
+    world = World()
+    world.run(Publish(FIRST.id, "first", (), 2))
+    steps = [*starmap(Change, product([ADD_VOTER, ADD_LEARNER, REMOVE], [5, 6]))]
+    for proposed in (*product(steps), *permutations(steps, 2)):
+        data = encode_change(ConfigChange(proposed, encode(1, command)))
+        is_right = proposed == (*starmap(Change, changes),)
+        with nullcontext() if is_right else pytest.raises(BadCommand):
+            world.applier.check_proposal(CONFIG, data)
 
 
 def test_valid_proposals_are_accepted():

@@ -212,3 +212,12 @@ def test_similar_names_passwords_and_headers_grant_nothing_even_after_a_login():
         similar += map(authorization, [name, f"{name}:pw-root", f"root:{password}"])
     for wrong, path in product(similar, ["/v2/keys/a", "/v2/auth/users"]):
         assert world.ask("GET", path, headers=(wrong,)).status == 401, wrong
+
+
+@pytest.mark.sources_only("replaces the certificate of a connection")
+def test_certificate_does_not_replace_a_password(monkeypatch):
+    monkeypatch.setattr("pyetcd.http.Request.common_name", "root")
+    monkeypatch.setattr("pyetcd.http.Request.certificate_serial", "1f")
+    world = AuthWorld().enabled()
+    for path in ("/v2/keys/a", "/v2/auth/users"):
+        assert world.ask("GET", path).status == 401

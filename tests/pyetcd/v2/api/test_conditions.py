@@ -6,6 +6,7 @@ from urllib.parse import urlencode
 import pytest
 
 from pyetcd.base.scheduler import finish
+from pyetcd.protocol.v2_errors import RaftInternal
 from tests.pyetcd.server.applied import SECOND
 from tests.pyetcd.v2.api.direct import NOW, Client
 
@@ -24,13 +25,20 @@ NEIGHBOR = {"/k2": ("old", 6)}
 # /k is created at index 1 and modified at index 2.
 CONDITIONS = {"prevValue": ["old", "ol", "OLD"], "prevIndex": [1, 2, 3]}
 OPTIONS = {
-    "PUT": {**CONDITIONS, "prevExist": [False, True], "ttl": [0, 8], "refresh": [True]},
+    "PUT": {
+        **CONDITIONS,
+        "prevExist": [False, True],
+        "ttl": [0, 8],
+        "refresh": [True],
+        "dir": [True],
+    },
     "DELETE": {**CONDITIONS, "dir": [True], "recursive": [True]},
 }
 
 
 def client_with(nodes: dict) -> Client:
     client = Client()
+    client.server.wall_clock = lambda: NOW + 100 * SECOND  # TTLs count in cluster time.
     for path, (value, ttl) in nodes.items():
         client.store.set(path, "", NOW, directory=value is None)
         client.ask("PUT", f"{path}?prevExist=true&value={value or ''}&ttl={ttl or ''}")
@@ -49,7 +57,8 @@ def outcome(nodes: dict, method: str, options: dict) -> dict | None:
     if "refresh" in options and ttl is None:
         return None
     if options.get("prevExist") is False:
-        return None if exists else nodes | {"/k": ("" if "refresh" in options else "new", ttl)}
+        value = "" if "refresh" in options else "new"
+        return None if exists else nodes | {"/k": (None if "dir" in options else value, ttl)}
     compared = options.get("prevValue", value), options.get("prevIndex", 2)
     if options.keys() & CONDITIONS and (value is None or compared != (value, 2)):
         return None
@@ -59,6 +68,8 @@ def outcome(nodes: dict, method: str, options: dict) -> dict | None:
     updates = options.keys() & {"prevExist", "refresh"}
     if (updates and not exists) or (is_directory and len(updates) < 2):
         return None
+    if "dir" in options and options.keys().isdisjoint({"prevExist", *CONDITIONS}):
+        return nodes | {"/k": (None, ttl)}
     return nodes | {"/k": (value if "refresh" in options else "new", ttl)}
 
 
@@ -110,3 +121,12 @@ def test_condition_applies_wherever_it_is_in_a_request_of_any_size(condition, si
             pass
         assert wire.response("PUT").status in (400, 412)
     assert client.store.index == 2
+
+
+@pytest.mark.parametrize("kind", NODES)
+def test_quorum_read_returns_nothing_that_the_leader_has_not_confirmed(kind):
+    client = client_with(NODES[kind])
+    for option in ("recursive", "sorted", "wait", "dir", "stream"):
+        wire = client.begin("GET", f"/k?quorum=true&{option}=true")
+        client.server.readers.pop()(RaftInternal("timed out"))
+        assert wire.response().status == 500

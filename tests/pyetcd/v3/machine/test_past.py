@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from pyetcd.protocol.messages.history import ChangesRequest, CompareRequest, Outcome
-from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
 from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.machine import past
 from pyetcd.v3.machine.commands import Revert, Undo
@@ -15,6 +15,7 @@ from pyetcd.v3.machine.past import Changes, Comparison, Reversion, count_examine
 from pyetcd.v3.machine.permissions import ALL_KEYS
 from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.store import Store
+from tests.pyetcd.v3.shapes import operation
 
 # Ranges, and the keys in them
 RANGES = {(b"b", b""): [b"b"], (b"b", b"e"): [b"b", b"c", b"d"]}
@@ -155,13 +156,18 @@ def test_revert_restores_all_keys_that_are_not_in_use(history: History, revision
     assert reversion.size == len(changed)
 
 
-@pytest.mark.parametrize(
-    ("undone", "value"), [((3, 4), b"2"), ((4,), b"3"), ((2, 4), b"3"), ((2, 3, 4), None)]
-)
-def test_undo_stops_at_a_change_that_is_not_listed(undone: tuple[int], value: bytes) -> None:
-    store = store_of((b"a", b"2", 0), (b"a", b"3", 0), (b"a", b"4", 0))
-    complete(Reversion(store, Undo(b"a", b"", undone, False), ALL_KEYS)).apply()
-    assert content_of(store) == ({b"a": (value, 0)} if value else {})
+def test_undo_takes_back_only_the_listed_changes_that_no_other_change_follows(monkeypatch) -> None:
+    monkeypatch.setattr(past, "MAX_ITEMS", 1)  # This limits only the response.
+    keys, subsets = (b"a", b"b"), [(2,), (3,), (4,), (2, 3), (2, 4), (4, 3), (2, 3, 4)]
+    histories = [[b"2", b"3", b"4"], [b"2", None, b"4"], [b"2", b"3", None], [b"2", b"3", b"3"]]
+    for values, undone in product(histories, subsets):
+        store = Store()
+        for value in values:
+            writes = [PutRequest(key, value) if value else DeleteRangeRequest(key) for key in keys]
+            store.txn(TxnRequest(success=[*map(operation, writes)]))
+        complete(Reversion(store, Undo(*ALL, undone, False), ALL_KEYS)).apply()
+        value = [None, None, *values][max({1, 2, 3, 4} - {*undone})]
+        assert content_of(store) == {key: (value, 0) for key in keys if value}, (values, undone)
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])

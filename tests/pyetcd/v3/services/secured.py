@@ -18,6 +18,7 @@ from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 
 REVOCATION = AuthRoleRevokePermissionRequest("r", b"a")
+LOGINS = ("token", "certificate", "both")
 
 
 @dataclass
@@ -28,6 +29,11 @@ class Secured:
     client: Client
     root: str
     alice: str
+
+    def credentials(self, login: str) -> dict[str, str]:
+        """Return how alice identifies herself. Her token overrides even root's certificate."""
+        name = {"token": "", "certificate": "alice", "both": "root"}[login]
+        return {"token": "" if login == "certificate" else self.alice, "common_name": name}
 
     def as_root(self, request: Any) -> Any:
         return self.client.ask(BY_REQUEST[type(request)].name, request, token=self.root)

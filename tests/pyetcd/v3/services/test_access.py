@@ -223,7 +223,7 @@ def test_lagging_member_honors_an_earlier_revocation_in_reads_and_writes_of_keys
         requests += [("KV.Txn", txn) for txn in placements(part, READ)]
     requests.append(("Maintenance.Snapshot", maintenance.SnapshotRequest()))
     requests.append(("Maintenance.Alarm", filled(maintenance.AlarmRequest, flags=True)))
-    alice = {"token": world.alice} if login == "token" else {"common_name": "alice"}
+    alice = world.credentials("certificate" if login == "before auth" else login)
     calls = [(name, follower.begin(name, request, **alice)) for name, request in requests]
     world.cluster.heal()
     world.cluster.run(3)
@@ -250,7 +250,9 @@ def test_history_names_the_user_who_stopped_waiting_for_a_lock(world):
     assert [event.user for event in events] == ["alice", "alice"]
 
 
-def test_listings_are_those_of_a_cluster_that_has_only_the_readable_keys():
+def test_listings_are_those_of_a_cluster_that_has_only_the_readable_keys(monkeypatch):
+    for size in ("STEP_KEYS", "PAGE_CHILDREN"):
+        monkeypatch.setattr(f"pyetcd.v3.machine.browse.{size}", 1)
     names = [b"l/1", b"l/2", b"l/a", b"l/gone", b"l/m/1", b"l/m/2", b"l/m/gone", b"m/1", b"m/2"]
     requests = [("Candidates.List", METHODS["Candidates.List"].method.request())]
     requests += product(["Browse.Search"], every(browse.SearchRequest, text=[b"", b"l"]))
@@ -271,7 +273,10 @@ def test_listings_are_those_of_a_cluster_that_has_only_the_readable_keys():
         for writes in (puts, deletions):
             world.as_root(rpc.TxnRequest(success=[*map(operation, writes)]))
         token = world.root if stored == readable else world.alice
-        responses = [world.client.ask(*request, token=token) for request in requests]
+        # The token takes precedence over the certificate.
+        responses = [
+            world.client.ask(*request, token=token, common_name="root") for request in requests
+        ]
         responses[0].candidates.sort(key=lambda candidate: (candidate.name, candidate.key))
         return responses
 

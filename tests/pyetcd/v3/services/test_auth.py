@@ -63,12 +63,12 @@ from pyetcd.protocol.v3_errors import (
     UNKNOWN,
     USER_NAME_EMPTY,
 )
-from pyetcd.v3.machine.commands import ChangePassword, RevokeLease, RevokePermission
+from pyetcd.v3.machine.commands import ChangePassword, RevokePermission
 from scripts.sim.records.v2_rights import hash_of
 from tests.pyetcd.server.applied import change_auth
-from tests.pyetcd.server.cluster import SimulatedCluster, propose
+from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, cut_off
-from tests.pyetcd.v3.services.secured import REVOCATION, Secured, authenticate, secured
+from tests.pyetcd.v3.services.secured import LOGINS, REVOCATION, Secured, authenticate, secured
 
 DENIED = (UNKNOWN, PERMISSION_REFUSED[1])
 
@@ -589,13 +589,15 @@ def test_permission_for_lease_covers_keys_that_a_lagging_member_does_not_know():
     assert ask("Lease.LeaseRevoke", LeaseRevokeRequest(7), token=world.root).header
 
 
-def test_lease_revocation_respects_a_key_that_is_attached_just_before_it():
+@pytest.mark.parametrize("login", LOGINS)
+def test_lease_revocation_respects_a_key_that_is_attached_just_before_it(login):
     world = secured()
+    world.client.member.server.cluster.command_version = 1  # Its entries name no user.
+    world.as_root(AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"secret")))
     assert world.client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 7), token=world.alice).header
     world.client.begin("KV.Put", PutRequest(b"secret", lease=7), token=world.root)
-    results = propose(world.client.member, RevokeLease(7, "alice"))
-    world.cluster.run(0.1)
-    assert [(error.code, error.message) for error in results] == [PERMISSION_REFUSED]
+    error = world.client.ask("Lease.LeaseRevoke", LeaseRevokeRequest(7), **world.credentials(login))
+    assert error == PERMISSION_REFUSED
     assert world.client.store.keys.get(b"secret")
 
 

@@ -610,30 +610,33 @@ def test_revert_ignores_deletions_before_its_revision_when_it_looks_for_renames(
     assert kept(ask(client, RevertRequest(*FOLDER, before))) == {"x": "a"}
 
 
-def after_planning(monkeypatch, client: Client, writes: list[Message]) -> None:
-    """Let another client make one of the writes between each plan and its execution."""
+def after_planning(monkeypatch, client: Client, writes: list[list[Message]]) -> None:
+    """Let another client make one group of writes between each plan and its execution."""
     steps = history.RevertPlan.steps
 
     def overtaken(plan):
         yield from steps(plan)
-        if writes:
-            client.member.v3_state.execute(writes.pop(), 0)
+        for write in writes.pop() if writes else ():
+            client.member.v3_state.execute(write, 0)
 
     monkeypatch.setattr(history.RevertPlan, "steps", overtaken)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", [PutRequest, DeleteRangeRequest])
+@pytest.mark.parametrize(
+    "kinds", [[PutRequest], [DeleteRangeRequest], [DeleteRangeRequest, PutRequest]]
+)
 @pytest.mark.parametrize("key", [b"f/a", b"f/b", b"f/x", b"f/y"])
-def test_write_during_the_undo_of_a_rename_counts_as_an_earlier_one(monkeypatch, key, kind):
+def test_write_during_the_undo_of_a_rename_counts_as_an_earlier_one(monkeypatch, key, kinds):
     results = []
     for is_concurrent in (False, True):
         client = start(a="1", b="2", y="replaced")
         moved = rename(client, a="x", b="y")
         if is_concurrent:
-            after_planning(monkeypatch, client, [kind(key)])
+            after_planning(monkeypatch, client, [[kind(key) for kind in kinds]])
         else:
-            ask(client, kind(key))
+            for kind in kinds:
+                ask(client, kind(key))
         results.append((ask(client, RevertRequest(*FOLDER, only=[moved])).keys, contents(client)))
     assert results[0] == results[1]
 
@@ -645,7 +648,7 @@ def test_only_the_undo_of_a_rename_can_be_held_up_by_other_writers(monkeypatch, 
     rename(client, a="x")
     put(client, "x", "2")
     put(client, "a", "busy", client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID)
-    after_planning(monkeypatch, client, writes := [PutRequest(b"f/x", b"3")] * 2)
+    after_planning(monkeypatch, client, writes := [[PutRequest(b"f/x", b"3")]] * 2)
     assert ask(client, RevertRequest(*FOLDER, **target)).header
     assert len(writes) == 1
 
@@ -653,7 +656,7 @@ def test_only_the_undo_of_a_rename_can_be_held_up_by_other_writers(monkeypatch, 
 def test_revert_fails_if_its_keys_keep_changing(monkeypatch):
     client = start(a="1", b="1")
     client.member.server.cluster.command_version = 1
-    after_planning(monkeypatch, client, [PutRequest(b"f/b", b"2")] * 100)
+    after_planning(monkeypatch, client, [[PutRequest(b"f/b", b"2")]] * 100)
     assert "keep changing" in ask(client, RevertRequest(*FOLDER, 1))[1]
     assert contents(client) == {"a": "1", "b": "2"}
 

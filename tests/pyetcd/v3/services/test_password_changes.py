@@ -39,10 +39,12 @@ def cluster_with(v2_hash: str, v3_hash: str | None, size: int = 1) -> SimulatedC
     return cluster
 
 
-def change_password(cluster: SimulatedCluster, member: SimulatedMember) -> RecordedCall:
+def change_password(
+    cluster: SimulatedCluster, member: SimulatedMember, user: str = "root"
+) -> RecordedCall:
     v2_root = SharedRoot(member.state.auth)
     client = Client(cluster, member, passwords=SaltedPasswords(), v2_root=v2_root)
-    request = AuthUserChangePasswordRequest("root", "new")
+    request = AuthUserChangePasswordRequest(user, "new")
     return client.begin("Auth.UserChangePassword", request, common_name="root")
 
 
@@ -78,3 +80,12 @@ def test_lagging_member_learns_whether_the_password_is_shared_before_it_changes_
     change_password(cluster, lagging)
     cluster.run(2)
     assert hashes_of(lagging) == ["10$fresh new" if is_shared else separate, "10$fresh new"]
+
+
+def test_password_of_another_administrator_never_changes_that_of_the_v2_root():
+    cluster = cluster_with("10$a old", "10$a old")
+    cluster.leader.v3_state.auth.add_user("ann", "10$a old")
+    cluster.leader.v3_state.auth.grant_role("ann", "root")
+    call = change_password(cluster, cluster.leader, "ann")
+    cluster.run(0.2)
+    assert (call.ended, hashes_of(cluster.leader)) == ("OK", ["10$a old"] * 2)

@@ -7,6 +7,7 @@ import pytest
 from pyetcd.protocol.messages import auth_service as auth
 from pyetcd.protocol.messages import lease, rpc
 from pyetcd.protocol.messages.auth import Permission, Type
+from pyetcd.protocol.messages.browse import SearchRequest
 from pyetcd.protocol.messages.election import LeaderRequest
 from pyetcd.protocol.messages.history import ChangesRequest, RevertRequest
 from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
@@ -30,7 +31,7 @@ from raft import NO_ROOM
 from tests.pyetcd.v3.filled import filled
 from tests.pyetcd.v3.services.clients import RecordedCall
 from tests.pyetcd.v3.services.locks import lock, start
-from tests.pyetcd.v3.services.secured import REVOCATION, authenticate, secured
+from tests.pyetcd.v3.services.secured import LOGINS, REVOCATION, authenticate, secured
 from tests.pyetcd.v3.services.watches import create
 from tests.pyetcd.v3.shapes import every, operation
 
@@ -147,10 +148,10 @@ def test_write_gets_an_error_that_clients_retry_only_if_it_was_never_sent(monkey
 
 
 @pytest.mark.parametrize("revoked", [(b"l/", b"l/1"), (b"l/1", b"l/2"), (b"l/2", b"l0")])
-@pytest.mark.parametrize("has_token", [True, False])
-def test_open_call_needs_to_keep_its_read_permission_for_its_whole_range(revoked, has_token):
+@pytest.mark.parametrize("login", LOGINS)
+def test_open_call_needs_to_keep_its_read_permission_for_its_whole_range(revoked, login):
     world = secured()
-    alice = {"token": world.alice} if has_token else {"common_name": "alice"}
+    alice = world.credentials(login)
     for part in pairwise([b"l/", b"l/1", b"l/2", b"l0"]):
         world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(Type.READWRITE, *part)))
     for lease_id in (1, 2):
@@ -236,11 +237,15 @@ def test_endless_call_can_be_cancelled_while_its_member_is_not_ready(monkeypatch
     assert callbacks
 
 
-def test_long_read_of_a_range_survives_the_loss_of_other_permissions():
+@pytest.mark.parametrize("revoked", [b"a", b"b", b"c"])
+def test_long_read_fails_only_if_it_loses_a_key_that_it_may_show(revoked):
     world = secured()
-    world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"b")))
+    for key in (b"b", b"c"):
+        world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(Type.READ, key)))
     request = ChangesRequest(b"b", serializable=True)
-    call = world.client.begin("History.Changes", request, token=world.alice)
-    world.client.member.v3_state.auth.revoke("r", b"a", b"")
+    changes = world.client.begin("History.Changes", request, token=world.alice)
+    search = world.client.begin("Browse.Search", SearchRequest(), token=world.alice)
+    world.client.member.v3_state.auth.revoke("r", revoked, b"")
     world.cluster.run(0.1)
-    assert call.ended == "OK"
+    assert changes.ended == (PERMISSION_REFUSED if revoked == b"b" else "OK")
+    assert search.ended == PERMISSION_REFUSED

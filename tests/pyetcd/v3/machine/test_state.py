@@ -128,7 +128,8 @@ def test_overlapping_readers_do_not_prevent_freeing() -> None:
 
 
 def test_capture_is_not_affected_by_a_command_that_is_applied_before_it_is_encoded() -> None:
-    state = V3State()
+    """Restoring it leaves nothing of the previous state."""
+    state, restored = V3State(), V3State()
     for command in (
         *(GrantLease(7, 60), PutRequest(b"a", lease=7), RenewLeases((7,)), RevokeLease(7, "")),
         *(AddUser("a", None), AddToken(b"digest", "a", 60), RenewToken(b"digest"), DeleteUser("a")),
@@ -136,6 +137,5 @@ def test_capture_is_not_affected_by_a_command_that_is_applied_before_it_is_encod
     ):
         expected, capture = b"".join(state.capture()), state.capture()
         state.execute(command, now=state.next_expiration() or 0)
-        restored = V3State()
         finish(restored.restore_in_steps(capture))()
         assert b"".join(restored.capture()) == expected != b"".join(state.capture()), command

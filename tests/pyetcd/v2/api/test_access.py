@@ -39,13 +39,16 @@ class Member(AuthWorld):
         self.router = Router(self.routes)
 
     def enable(self, *apis: str) -> None:
-        """Add the administrators root and ann, and the ordinary user joe."""
+        """Add the administrators root and ann, and the ordinary user joe.
+
+        The root of the v3 API has no password, as in a cluster that uses certificates.
+        """
         if "v2" in apis:
             self.with_role("all", ("*",), ("*",)).with_user("joe", "all").with_user("ann", "root")
             self.enabled()
         if "v3" in apis:
             for name in ("root", "ann", "joe"):
-                self.administrators.add_user(name, hash_of(b"v3"))
+                self.administrators.add_user(name, None if name == "root" else hash_of(b"v3"))
             for name in ("root", "ann"):
                 self.administrators.grant_role(name, "root")
             self.administrators.enable()
@@ -221,3 +224,14 @@ def test_certificate_does_not_replace_a_password(monkeypatch):
     world = AuthWorld().enabled()
     for path in ("/v2/keys/a", "/v2/auth/users"):
         assert world.ask("GET", path).status == 401
+
+
+@pytest.mark.parametrize("query", QUERIES["GET"])
+def test_read_without_a_wildcard_shows_nothing_from_subdirectories_or_neighbors(query):
+    world = AuthWorld().with_role("some", ("/d",), ()).with_user("joe", "some").enabled()
+    wires = []
+    for path in ("/d/sub/key", "/d2") * 2:
+        world.other(Set(path, "secret", False, None, False))
+        wires.append(world.begin("GET", f"/v2/keys/d?{query}", who="joe"))
+        world.settle()
+    assert not any(b"secret" in wire.settle().sent for wire in wires)

@@ -179,6 +179,7 @@ def test_malformed_request_proposes_nothing(method: str):
         ("/a/", "/a"),
         ("/a/b/", "/a/b"),
         ("/a%2Fb", "/a/b"),
+        ("/a%252Fb", "/a%2Fb"),
         ("/a%20b+c", "/a b+c"),
         ("/%C3%A9", "/é"),
         ("/é", "/é"),

@@ -9,6 +9,7 @@ from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, Request
 from pyetcd.protocol.v3_errors import LEASE_NOT_FOUND, V3Error
 from pyetcd.server.commands import BadCommand, Command, check_command
 from pyetcd.v3.machine.commands import (
+    AUTOMATIC,
     AddToken,
     AddUser,
     Compact,
@@ -139,3 +140,12 @@ def test_capture_is_not_affected_by_a_command_that_is_applied_before_it_is_encod
         state.execute(command, now=state.next_expiration() or 0)
         finish(restored.restore_in_steps(capture))()
         assert b"".join(restored.capture()) == expected != b"".join(state.capture()), command
+
+
+@pytest.mark.parametrize("user", ["", "root", AUTOMATIC])
+def test_only_an_automatic_compaction_remembers_the_names_of_deleted_keys(user: str) -> None:
+    state = V3State()
+    for command in (PutRequest(b"a"), DeleteRangeRequest(b"a"), PutRequest(b"b"), Compact(4)):
+        state.execute(command, 0, user)
+    _, spans = state.store.deletions.encode()
+    assert spans == ([(b"a", b"a", 3)] if user == AUTOMATIC else [])

@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from pyetcd.protocol.messages import DecodeError, browse, history, lease, maintenance, rpc
+from pyetcd.protocol.messages import DecodeError, browse, election, history, lease, maintenance, rpc
 from pyetcd.protocol.messages import auth_service as auth
 from pyetcd.protocol.messages.auth import Permission, Type
-from pyetcd.protocol.messages.lock import LockRequest
+from pyetcd.protocol.messages.lock import LockRequest, UnlockRequest
 from pyetcd.protocol.v3_errors import AUTH_FAILED, INVALID_TOKEN, PERMISSION_REFUSED
 from pyetcd.v3.methods import METHODS
 from tests.pyetcd.v3.filled import filled
-from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.clients import Client, RecordedCall
 from tests.pyetcd.v3.services.secured import Secured, authenticate, secured
 from tests.pyetcd.v3.shapes import every, operation, placements, request_in
 from tests.support.awkward_names import near_misses
@@ -124,7 +124,11 @@ def check(world: Secured, name: str, requests: list[Any]) -> None:
 @pytest.mark.parametrize(
     "name", [name for name, row in METHODS.items() if any(shapes_of(row.method.request))]
 )
-def test_request_needs_permission_for_each_key_that_it_reads_or_writes(world, name):
+@pytest.mark.parametrize("is_patient", [False, True], ids=["grpc", "gateway"])
+def test_request_needs_permission_for_each_key_that_it_reads_or_writes(
+    world, name, is_patient, monkeypatch
+):
+    monkeypatch.setattr(RecordedCall, "is_patient", is_patient)
     check(world, name, [*shapes_of(METHODS[name].method.request)])
 
 
@@ -174,7 +178,8 @@ def test_watch_without_a_key_needs_permission_for_the_smallest_key(world):
     watch = rpc.WatchRequest(rpc.WatchCreateRequest())
     assert denials(world, "Watch.Watch", [watch]) == [True]
     world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"\0")))
-    assert denials(world, "Watch.Watch", [watch]) == [False]
+    wider = [rpc.WatchRequest(rpc.WatchCreateRequest(b"", end)) for end in (b"\0", b"c")]
+    assert denials(world, "Watch.Watch", [watch, *wider]) == [False, True, True]
 
 
 def test_empty_operation_is_invalid_rather_than_denied(world):
@@ -332,3 +337,36 @@ def test_permission_of_an_unknown_type_grants_nothing(world):
     world.as_root(auth.AuthRoleGrantPermissionRequest("r", Permission(len(Type), b"f")))
     check(world, "KV.Range", [rpc.RangeRequest(b"f")])
     check(world, "KV.Put", [rpc.PutRequest(b"f")])
+
+
+def test_permitted_watch_does_not_admit_the_next_one_on_its_stream(world):
+    call, stream = world.client.open("Watch.Watch", token=world.alice)
+    watches = [rpc.WatchRequest(rpc.WatchCreateRequest(*keys)) for keys in RANGES]
+    for watch in watches:
+        stream.on_message(watch)
+    world.cluster.run(1)
+    assert [not message.canceled for message in call.messages] == [*map(is_allowed, watches)]
+
+
+def test_only_a_user_who_may_write_the_key_of_a_leader_or_holder_can_change_it(world):
+    for key in KEYS:
+        leader = election.LeaderKey(
+            b"b", key, world.as_root(rpc.PutRequest(key)).header.revision, 1
+        )
+        for name, request, permitted in (
+            ("Election.Proclaim", election.ProclaimRequest(leader), READABLE & WRITABLE),
+            ("Election.Resign", election.ResignRequest(leader), READABLE & WRITABLE),
+            ("Lock.Unlock", UnlockRequest(key), WRITABLE),
+        ):
+            assert denials(world, name, [request]) == [key not in permitted], (name, key)
+
+
+def test_revocation_removes_exactly_its_range(world):
+    for ends in permutations([b"", b"\0", b"a\0", b"b"], 2):
+        revoked, kept = (Permission(Type.READ, b"a", end) for end in ends)
+        world.as_root(auth.AuthRoleDeleteRequest("r"))
+        world.as_root(auth.AuthRoleAddRequest("r"))
+        for permission in (kept, revoked):
+            world.as_root(auth.AuthRoleGrantPermissionRequest("r", permission))
+        world.as_root(auth.AuthRoleRevokePermissionRequest("r", b"a", revoked.range_end))
+        assert world.as_root(auth.AuthRoleGetRequest("r")).perm == [kept]

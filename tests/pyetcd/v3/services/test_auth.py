@@ -187,6 +187,7 @@ def test_token_is_valid_while_it_is_used():
     for _ in range(5):
         world.cluster.run(1)
         assert world.client.ask("KV.Range", RangeRequest(b"a"), token=world.alice).header
+    assert world.as_root(RangeRequest(b"a")) == INVALID_TOKEN
     world.cluster.run(2)
     error = world.client.ask("KV.Range", RangeRequest(b"a"), token=world.alice)
     assert error == INVALID_TOKEN

@@ -144,7 +144,7 @@ def test_second_campaign_of_leader_changes_its_value():
     first = campaign(client, 1, b"one")
     assert campaign(client, 1, b"two") == first
     response = client.ask("Election.Leader", LeaderRequest(b"e"))
-    assert (response.kv.key, response.kv.value) == (first.key, b"two")
+    assert (response.kv.key, response.kv.value, response.kv.lease) == (first.key, b"two", 1)
 
 
 def test_large_value_of_a_leader_is_returned_and_leaves_no_pin():

@@ -13,7 +13,7 @@ from pyetcd.protocol.messages.lock import UnlockRequest
 from pyetcd.v3.methods import METHODS
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.filled import filled
-from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.clients import Client, RecordedCall
 from tests.pyetcd.v3.shapes import every, placements
 
 SERVICES = ("KV.Range", "Lease.", "Auth.", "Election.", "History.", "Maintenance.Alarm")
@@ -21,7 +21,9 @@ SERVICES = ("KV.Range", "Lease.", "Auth.", "Election.", "History.", "Maintenance
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_leader", [False, True])
-def test_every_linearizable_read_waits_for_a_quorum(is_leader):
+@pytest.mark.parametrize("is_patient", [False, True], ids=["grpc", "gateway"])
+def test_every_linearizable_read_waits_for_a_quorum(is_leader, is_patient, monkeypatch):
+    monkeypatch.setattr(RecordedCall, "is_patient", is_patient)
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.leader if is_leader else cluster.followers[0])
     requests = [

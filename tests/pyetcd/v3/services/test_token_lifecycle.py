@@ -39,6 +39,7 @@ class Model:
 # The requests of each event, and what it changes in the model
 EVENTS = {
     "new password": ([api.AuthUserChangePasswordRequest("alice", "new")], {"is_logged_in": False}),
+    "no password": ([api.AuthUserChangePasswordRequest("alice", "")], {"is_logged_in": False}),
     "new user": (
         [api.AuthUserDeleteRequest("alice"), api.AuthUserAddRequest("alice", "other"), JOIN],
         {"is_logged_in": False, "has_role": True},

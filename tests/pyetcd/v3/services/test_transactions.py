@@ -62,6 +62,16 @@ def test_comparison_must_hold_for_every_key_in_its_range(client, target):
         assert response.succeeded == holds, txn
 
 
+def test_comparison_covers_the_last_key_of_a_large_range(client):
+    for number in range(3000):
+        client.store.put(rpc.PutRequest(b"a%04d" % number))
+    newest = client.store.revision
+    less = rpc.CompareResult.LESS, rpc.CompareTarget.MOD
+    compares = [rpc.Compare(*less, b"a", range_end=b"b", mod_revision=newest + n) for n in (0, 1)]
+    responses = outcomes(client, [rpc.TxnRequest([compare]) for compare in compares])
+    assert [response.succeeded for response in responses] == [False, True]
+
+
 def executed(request: Any) -> list[Any]:
     if not isinstance(request, rpc.TxnRequest):
         return [request]

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import os
 import re
 import shutil
 import ssl
@@ -148,11 +149,94 @@ def test_client_service_routes_only_to_ready_members() -> None:
         assert (service["selector"].items() <= labels.items()) == matches
 
 
+@pytest.mark.parametrize("flags", [(), ("--set=replicas=7",)])
+def test_quorum_survives_a_drain_a_rollout_and_the_loss_of_a_node(flags: tuple[str, ...]) -> None:
+    objects = render(*flags)
+    members = objects["StatefulSet/etcd"]["spec"]
+    pod, selector = members["template"]["spec"], members["selector"]
+    budget = {"maxUnavailable": 1, "selector": selector}
+    assert objects["PodDisruptionBudget/etcd"]["spec"] == budget
+    apart = [{"topologyKey": "kubernetes.io/hostname", "labelSelector": selector}]
+    rules = pod["affinity"]["podAntiAffinity"]
+    assert rules == {"requiredDuringSchedulingIgnoredDuringExecution": apart}
+    assert "updateStrategy" not in members
+    for probe, path in (("startup", "/livez"), ("liveness", "/livez"), ("readiness", "/readyz")):
+        assert pod["containers"][0][f"{probe}Probe"]["httpGet"]["path"] == path
+    assert variables_of(objects)["ETCD_INITIAL_CLUSTER_STATE"] == "auto"
+    assert config_of(objects).initial_cluster_token == "etcd.store.svc"
+
+
+def test_data_and_secrets_outlast_the_pods_and_the_release() -> None:
+    objects = render()
+    members = objects["StatefulSet/etcd"]["spec"]
+    assert "persistentVolumeClaimRetentionPolicy" not in members
+    [claim] = members["volumeClaimTemplates"]
+    mounts = members["template"]["spec"]["containers"][0]["volumeMounts"]
+    [path] = (mount["mountPath"] for mount in mounts if mount["name"] == claim["metadata"]["name"])
+    assert config_of(objects).data_dir.is_relative_to(path)
+    for name in ("Secret/etcd-root", "Secret/etcd-tls"):
+        assert objects[name]["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
+
+
+def test_secrets_are_random_and_reach_only_those_who_need_them() -> None:
+    objects = render("--set=tls.clientSecret=users")
+    password = objects["Secret/etcd-root"]["data"]["password"]
+    assert len(base64.b64decode(password)) >= 32
+    assert password != render()["Secret/etcd-root"]["data"]["password"]
+    assert objects["Secret/etcd-tls"]["data"].keys() == {"ca.crt", "tls.crt", "tls.key"}
+    member, job = (pod_of(objects[name]) for name in ("StatefulSet/etcd", "Job/etcd-scaling"))
+    ca, *keys = (volume["secret"] for volume in (*job["volumes"], *member["volumes"]))
+    assert ca["items"] == [{"key": "ca.crt", "path": "ca.crt"}]
+    assert {secret["defaultMode"] for secret in keys} == {0o440}
+    assert member["automountServiceAccountToken"] is job["automountServiceAccountToken"] is False
+    assert objects["ConfigMap/etcd-scaling"]["data"] == {
+        "RUNNING_REPLICAS": "3",
+        "ETCDCTL_ENDPOINTS": "https://etcd-client.store.svc:2379",
+        "ETCDCTL_CACERT": "/etc/pyetcd/tls/ca.crt",
+    }
+    assert not re.search("INSECURE|SKIP_|LoadBalancer|NodePort|hostNetwork", str(objects))
+
+
+@pytest.mark.parametrize("wanted", [1, 3, 7])
+@pytest.mark.parametrize("failing", ["nothing", "list", "remove"])
+def test_scaling_adds_learners_and_removes_only_surplus_members_before_any_pod_changes(
+    tmp_path: Path, wanted: int, failing: str
+) -> None:
+    job = render(f"--set=replicas={wanted}")["Job/etcd-scaling"]
+    assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade,pre-rollback"
+    (container,) = pod_of(job)["containers"]
+    variables = {variable["name"]: variable.get("value", "") for variable in container["env"]}
+    variables["PATH"] = f"{tmp_path}:{os.defpath}"
+    (tmp_path / "etcdctl").write_text(
+        f'#!/bin/sh\ncase $2 in {failing}) exit 1 ;; list) echo "$LIST" ;; *) echo "$*" ;; esac'
+    )
+    (tmp_path / "etcdctl").chmod(0o700)
+    url = "https://etcd-{}.etcd.store.svc:2380".format
+    for running in (1, 3, 7):
+        rows = [f"a{number}, unstarted, , {url(number)}, , false" for number in range(running)]
+        rows.append("b, started, etcd-2, https://etcd-2.elsewhere:2380, , false")
+        variables |= {"LIST": "\n".join(rows), "RUNNING_REPLICAS": str(running)}
+        done = subprocess.run(container["command"], env=variables, capture_output=True, text=True)
+        changes = [f"member remove a{number}" for number in range(wanted, running)] + [
+            f"member add etcd-{number} --learner --peer-urls={url(number)}"
+            for number in range(running, wanted)
+        ]
+        fails = any(failing == "list" or failing in change for change in changes)
+        expected = (1, []) if fails else (0, changes)
+        assert (done.returncode, sorted(done.stdout.splitlines())) == expected
+
+
 def test_network_policy_opens_the_peer_port_only_to_the_release() -> None:
-    rules = render("--set=prometheus.enabled=true")["NetworkPolicy/etcd"]["spec"]["ingress"]
+    objects = render("--set=prometheus.enabled=true")
+    policy = objects["NetworkPolicy/etcd"]["spec"]
+    assert policy["podSelector"] == objects["StatefulSet/etcd"]["spec"]["selector"]
+    assert policy["policyTypes"] == ["Ingress"]
+    rules = policy["ingress"]
+    assert rules[1]["from"] == [{"podSelector": {}}]
     ports = [[entry["port"] for entry in rule["ports"]] for rule in rules]
     assert ports == [[2379, 2380], [2379], [2381]]
     (source,) = rules[0]["from"]
+    assert source.keys() == {"podSelector"}
     assert source["podSelector"]["matchLabels"]["app.kubernetes.io/instance"] == "etcd"
 
 
@@ -249,6 +333,7 @@ def test_names_that_look_like_other_types_stay_strings() -> None:
         ("backup.secret=s3", "set backup.url"),
         ("env.ETCD_DEBUG=true", "ETCD_DEBUG"),
         ("env.ETCD_DATA_DIR=/data", "env.ETCD_DATA_DIR conflicts"),
+        ("env.ETCD_ROOT_PASSWORD=a", "env.ETCD_ROOT_PASSWORD conflicts"),
         ("env.ETCD_CONFIG_FILE=etcd.yaml", "env.ETCD_CONFIG_FILE conflicts"),
         ("prometheus.alerts=alerts.yaml", "set prometheus.enabled=true"),
         ("prometheus.enabled=true,prometheus.alerts=alerts.yaml", "--set-file"),

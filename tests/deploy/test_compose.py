@@ -32,6 +32,7 @@ def test_members_require_the_password_that_the_health_check_uses() -> None:
     assert "${ETCD_ROOT_PASSWORD:?" in TEXT, "an empty password would leave the cluster open"
     for name, config in configs().items():
         assert config.root_password is not None
+        assert not config.enable_v2
         login = f"root:{config.root_password.read().decode()}"
         assert SERVICES[name]["environment"]["ETCDCTL_USER"] == login
 
@@ -44,3 +45,9 @@ def test_no_port_is_open_to_other_machines() -> None:
 def test_members_restart_with_their_own_volumes() -> None:
     assert {service["restart"] for service in SERVICES.values()} == {"always"}
     assert len({service["volumes"][0] for service in SERVICES.values()}) == 3
+
+
+def test_member_that_has_lost_its_volume_does_not_bootstrap_again() -> None:
+    for service in SERVICES.values():
+        assert service["volumes"][0].endswith(":/var/lib/pyetcd")
+        assert service["environment"]["ETCD_INITIAL_CLUSTER_STATE"] == "auto"

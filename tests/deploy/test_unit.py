@@ -41,6 +41,14 @@ def test_unit_is_valid_and_sandboxed(unit: Path) -> None:
     assert rated.returncode == 0, rated.stdout + rated.stderr
 
 
+def test_member_has_no_privileges_and_keeps_its_data_private() -> None:
+    """The overall rating would tolerate the loss of any one of these."""
+    required = """User=pyetcd NoNewPrivileges=yes CapabilityBoundingSet= ProtectSystem=strict
+        ProtectHome=read-only PrivateTmp=yes UMask=0077 LimitCORE=0 StateDirectory=pyetcd
+        EnvironmentFile=/etc/pyetcd.env RestartPreventExitStatus=0"""
+    assert {*required.split()} <= {*UNIT.read_text().splitlines()}
+
+
 def test_boot_does_not_wait_for_the_member_but_shutdown_does(unit: Path) -> None:
     # At this log level, systemd prints the dependencies that it has derived.
     variables = {"SYSTEMD_UNIT_PATH": f"{unit.parent}:", "SYSTEMD_LOG_LEVEL": "debug"}

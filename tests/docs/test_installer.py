@@ -3,8 +3,10 @@
 import itertools
 import re
 import shutil
+import tarfile
 import zipfile
 from collections.abc import Iterator
+from contextlib import closing
 from io import BytesIO
 from pathlib import Path
 
@@ -15,6 +17,7 @@ from pyetcd.deployment.apply.remote import Installed, Remote, StepFailed, in_fol
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import parse_machines
+from scripts.harness.processes import wait_for
 from tests.docs.administrator import IDLE, Administrator, release
 from tests.docs.machines import Machines
 
@@ -37,6 +40,7 @@ kill -KILL $login
 """
 # Makes the next login use the killer
 KILLING_PROFILE = "rm .profile; echo {commands} > /run/left; PATH=/run/killer:$PATH\n"
+IMPATIENT_FLOCK = '[ "$1" != -w ] || { shift 2; set -- -n "$@"; }; exec /usr/bin/flock "$@"'
 
 
 class Installer:
@@ -67,6 +71,18 @@ class Installer:
     def version(self) -> str:
         return self.run("/opt/pyetcd/bin/pyetcd --version").split()[-1]
 
+    def check_permissions(self) -> None:
+        """Check that only root can change a file, and that the member reads only its secrets."""
+        assert self.run("find /etc/pyetcd* /opt/pyetcd* ! -type l -perm /022") == ""
+        # A checksum would confirm a guess at the password.
+        password = (self.folder.admin / "root-password").read_text()
+        secrets = "|".join(["PRIVATE KEY", "ETCD_", password.strip(), digest(password.encode())])
+        found = self.run(f"stat -c '%n %U:%a' $(grep -rlE '{secrets}' /etc/pyetcd*)")
+        assert sorted(line for line in found.splitlines() if not line.endswith(" root:600")) == [
+            f"/etc/pyetcd/{name} pyetcd:400"
+            for name in ("peer-key.pem", "root-password", "server-key.pem")
+        ]
+
     def configure(self, line: str) -> Desired:
         with (self.folder.admin / "shared.env").open("a") as shared:
             shared.write(f"{line}\n")
@@ -91,14 +107,14 @@ def remote(installer: Installer) -> Iterator[Remote]:
 
 
 def test_script_overwrites_only_its_own_files(installer: Installer) -> None:
-    installer.run("mkdir /etc/pyetcd; echo theirs > /etc/pyetcd/server-key.pem")
-    assert "server-key.pem was not installed by this script" in installer.refusal("first.tar")
-    assert installer.run("cat /etc/pyetcd/*; rm /etc/pyetcd/*") == "theirs\n"
+    for path in ("/etc/pyetcd/server-key.pem", "/etc/pyetcd/client/client-key.pem"):
+        installer.run(f"mkdir -p /etc/pyetcd/client; echo theirs > {path}")
+        assert f"{path} was not installed by this script" in installer.refusal("first.tar")
+        assert installer.run(f"cat {path}; rm {path}") == "theirs\n"
     output = installer.install("first.tar")
     assert "delete the copied folder cluster/a," in output
     assert "nothing changed" not in output
-    modes = installer.run("stat -c %U:%a /etc/pyetcd.env /etc/pyetcd/generated.env")
-    assert modes.split() == ["root:600"] * 2
+    installer.check_permissions()
     installer.folder.renew()
     installer.folder.save()
     assert "installed /etc/pyetcd/server-key.pem" in installer.install()
@@ -106,6 +122,7 @@ def test_script_overwrites_only_its_own_files(installer: Installer) -> None:
     assert "client/ca.pem was not installed by this script" in installer.refusal()
     # Another cluster's folder is refused until nothing is left of the first member.
     installer.create("other folder")
+    assert "belongs to a different member" in installer.refusal("--uninstall", "'other folder'")
     for path in ("/etc/pyetcd.env", UNIT, "/etc/pyetcd"):
         assert "belongs to a different member" in installer.refusal(folder="'other folder'")
         installer.run(f"mv {path} {path}.old")
@@ -119,11 +136,13 @@ def test_older_copy_of_the_folder_cannot_undo_a_revocation(installer: Installer)
 
     release(installer.home / "real.tar")
     shutil.copytree(installer.home / "cluster", installer.home / "copy")
+    installer.folder.revoke(installer.home / "cluster/a")
     revoke(installer.folder, "laptop")
     installer.install("--no-start real.tar")
     revoke(ClusterFolder(installer.home / "copy"), "other")
-    assert "a/crl.pem lacks certificates" in installer.refusal("--no-start", "copy")
-    installer.run("cmp /etc/pyetcd/crl.pem cluster/a/crl.pem")
+    for name in ("crl.pem", "peer-crl.pem"):
+        assert f"a/{name} lacks certificates" in installer.refusal("--no-start", "copy")
+        installer.run(f"cmp /etc/pyetcd/{name} cluster/a/{name}; cp cluster/a/{name} copy/a")
     # Once it has the entries, it can be installed, even with a list that a new CA has signed.
     installer.run("cat /etc/pyetcd/crl.pem >> copy/admin/crl.pem")
     copy = ClusterFolder(installer.home / "copy")
@@ -246,6 +265,17 @@ def test_script_and_apply_agree_on_the_release_and_the_files(
     assert contents(installed) == {
         path: digest(desired.files[name]) for path, name in wanted.items()
     }
+    for name in ("member", *(name for name in CREDENTIALS if name.endswith(".pem"))):
+        assert installed.files[name] == desired.files[name]
+    # A claim allows an edit to be overwritten, so the run must have seen that edit.
+    installer.run("echo A=1 >> /etc/pyetcd.env")
+    with pytest.raises(StepFailed):
+        remote.run("claim", installed.digests["/etc/pyetcd.env"], "no")
+    edited = remote.status("")
+    assert edited.has_edited_settings
+    remote.run("claim", edited.digests["/etc/pyetcd.env"], "yes")
+    assert not remote.status("").has_edited_settings
+    installer.check_permissions()
     if kind == "wheels":
         [_, pip] = installer.run("cat /var/log/installers.txt").splitlines()
         assert pip.endswith(f"--no-index --find-links {source} pyetcd-server[s3]")
@@ -255,6 +285,9 @@ def test_uninstall_keeps_data_backups_edits_and_the_files_of_others(installer: I
     installer.configure("ETCD_BACKUP_DIR=backups")
     installer.install("first.tar")
     kept = ["/etc/pyetcd/theirs", "/var/lib/pyetcd/backups/backup", "/var/lib/pyetcd/data"]
+    kept += ["/etc/pyetcd/client/theirs", "/var/backups/pyetcd/backup"]
+    installer.run("mkdir -p /var/backups/pyetcd; cd /etc/pyetcd; touch previous.tar")
+    installer.run("cd /etc/pyetcd; touch peer-key.pem.new client/client-key.pem.new")
     installer.run(f"touch {' '.join(kept)}; echo '# mine' | tee -a {UNIT} /etc/pyetcd.env")
     kept = sorted([*kept, f"{UNIT}.edited", "/etc/pyetcd.env.edited"])
     for _ in range(2):
@@ -284,6 +317,114 @@ echo ETCD_BACKUP_DIR=/opt/pyetcd/backups | tee -a /etc/pyetcd.env /etc/pyetcd/ge
         remote.service()
     installer.run("mv /var/lib/pyetcd-apply /var/kept")
     installer.install("--uninstall")
+
+
+def test_nothing_can_be_stored_in_any_directory_that_is_deleted(
+    installer: Installer, remote: Remote
+) -> None:
+    names = ("DATA_DIR", "WAL_DIR", "BACKUP_DIR", "AUDIT_LOG_OUTPUT", "LOG_OUTPUTS", "LOG_OUTPUT")
+    paths = ("/opt/pyetcd", "'/opt/pyetcd.new/a'", "/opt//pyetcd-releases/", "../pyetcd-apply")
+    settings = installer.home / "cluster/a/pyetcd.env"
+    original = settings.read_text()
+    for name, path in zip(names, itertools.cycle(paths)):
+        settings.write_text(f"{original}ETCD_{name}={path}\n")
+        assert "which would be deleted with" in installer.refusal(), name
+    work = "/var/lib/pyetcd-apply"
+    installer.run(f"mkdir -p {work}/data")
+    for name, path in zip(names, (f"{work}/data", f'"{work}"', "../pyetcd-apply"), strict=False):
+        installer.run(f"echo 'ETCD_{name}={path}' > /etc/pyetcd.env")
+        with pytest.raises(StepFailed):
+            remote.service()
+    installer.run(f"test -d {work}/data")
+
+
+def test_only_the_run_that_holds_the_lock_can_change_a_machine(
+    installer: Installer, remote: Remote
+) -> None:
+    (installer.home / "flock").write_text(IMPATIENT_FLOCK)
+    installer.run("install flock /usr/local/sbin")
+    for run, outcome in (("run", "same"), ("run2", "busy")):
+        with closing(Remote(remote.machine, run, print)) as other:
+            assert other.lock() == outcome
+    remote.run("claim", "", "no")
+    for step in (("claim", "", "no"), ("stop",), ("revoke",), ("confirm",), ("revert", "none")):
+        with pytest.raises(StepFailed):
+            other.run(*step)
+    assert remote.status("").text("last-run") == "run"
+    remote.close()
+    installer.run("flock /run/pyetcd-apply.lock true")
+    with pytest.raises(StepFailed):
+        remote.run("stop")
+
+
+def test_each_step_stops_the_member_only_if_it_is_meant_to(
+    installer: Installer, remote: Remote
+) -> None:
+    installer.install("--prepare first.tar")
+    remote.run("claim", "", "no")
+    upload = in_folder("member", installer.configure("").files)
+    for step, expected in (
+        ("activate restart", "enabled, started"),
+        ("revert restart", "disabled, stopped"),  # The machine had no member before.
+        ("start", "enabled, started"),
+        ("confirm", "enabled, kept"),
+        ("revert restart", "enabled, kept"),
+        ("activate none", "enabled, kept"),
+        ("revert none", "enabled, kept"),
+        ("activate stop", "enabled, stopped"),
+        ("stop", "disabled, stopped"),
+    ):
+        before = remote.service()
+        remote.run(*step.split(), upload=upload)
+        if expected.endswith("started"):
+            wait_for(lambda: remote.service().is_active)
+        after = remote.service()
+        process = "stopped" if after.has_exited else "kept" if after == before else "started"
+        assert f"{'enabled' if after.is_enabled else 'disabled'}, {process}" == expected, step
+
+
+@pytest.mark.parametrize("wal_dir", ["", "/var/data/own wal"])
+def test_restored_data_replaces_all_earlier_data_and_deletes_none(
+    installer: Installer, remote: Remote, wal_dir: str
+) -> None:
+    # All restores happen within one second.
+    installer.run("useradd pyetcd; cd /usr/local/sbin; echo echo 1 > date; chmod +x date")
+    assert not remote.status("/var").has_data
+    expected = {}
+    for place in ("set-aside/1/", "set-aside/2/", ""):
+        names = ("snap/a", "wal/a", "wal/b")
+        upload = {f"./a.etcd/member/{name}": place.encode() for name in names}
+        remote.run("place", "a", "/var/data/a", wal_dir, upload=upload)
+        for name in names:
+            is_apart = wal_dir and name.startswith("wal")
+            path = f"own wal/{place}{name[-1]}" if is_apart else f"a/{place}member/{name}"
+            expected[f"backups/all/{path}"] = place.encode()
+    with pytest.raises(StepFailed):
+        remote.run("place", "b", "/var/data/a", wal_dir, upload=upload)
+    assert remote.status("/var/data/a").has_data
+    assert installer.run("find /var/data/* ! -user pyetcd -o -perm /077") == ""
+    remote.run("send_backups", "/var/data", "all", download=(download := BytesIO()))
+    with tarfile.open(fileobj=BytesIO(download.getvalue())) as archive:
+        found = {file.name: archive.extractfile(file).read() for file in archive if file.isfile()}
+    assert found == expected
+
+
+def test_step_fails_with_the_program_that_it_runs(installer: Installer, remote: Remote) -> None:
+    folder = "/opt/pyetcd-releases/prepared/bin"
+    installer.run(f"mkdir -p {folder}; cd {folder}; echo 'mkdir restored; exit 65' > python")
+    installer.run(f"cd {folder}; chmod +x python; cp python pyetcdctl")
+    upload = {"settings.json": b"", "member/install.sh": b""}
+    for step in ("prepare", "try_backups", "try_restore --", "restore --"):
+        with pytest.raises(StepFailed) as failure:
+            remote.run(*step.split(), upload=upload)
+        assert (failure.value.machine is None) == ("restore" not in step)
+    installer.run("mkdir /etc/pyetcd")
+    for step in ("activate none", "uninstall"):
+        with pytest.raises(StepFailed):
+            remote.run(*step.split(), upload={"member/install.sh": b"false"})
+    installer.run("cd /usr/local/sbin; echo exit 2 > tar; chmod +x tar")
+    with pytest.raises(StepFailed):
+        remote.run("send_backups", folder, "a", download=BytesIO())
 
 
 def test_killed_steps_are_completed_even_if_the_unit_was_deleted(
@@ -341,15 +482,19 @@ def test_revocation_needs_no_systemd_and_outlasts_a_revert(
     installer.install("--no-start first.tar")
     installer.install("--prepare")
     remote.run("activate", "none", upload=in_folder("member", installer.configure("A=1").files))
-    installer.folder.revoke(installer.folder.admin)
-    crl = installer.configure("A=2").files["crl.pem"]
+    assert remote.status("").is_unconfirmed
+    installer.check_permissions()
+    installer.folder.revoke(installer.home / "cluster/a")
+    files, lists = installer.configure("A=2").files, ("crl.pem", "peer-crl.pem")
     installer.run("mv /run/service /run/hidden")
     assert not remote.status("").has_systemd
-    remote.run("revoke", "crl.pem", crl.decode())
+    remote.run("revoke", *(text for name in lists for text in (name, files[name].decode())))
     installer.run("mv /run/hidden /run/service")
     remote.run("revert", "none")
     found = remote.status("")
-    assert (found.files["crl.pem"], found.is_edited("/etc/pyetcd/crl.pem")) == (crl, False)
+    for name in lists:
+        assert (found.files[name], found.is_edited(f"/etc/pyetcd/{name}")) == (files[name], False)
+    installer.check_permissions()
     assert installer.run("stat -c %U:%a /etc/pyetcd/crl.pem") == "pyetcd:400\n"
     assert installer.run("cat /etc/pyetcd/initial-cluster").startswith("a=https://")
     assert remote.reach(installer.folder.machines) == {

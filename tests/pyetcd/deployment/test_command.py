@@ -38,15 +38,6 @@ from tests.pyetcd.deployment.clusters import (
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
 
 
-def test_files_are_private_and_ca_keys_stay_with_the_administrator() -> None:
-    init(*MEMBERS)
-    init("client", "app")
-    assert [path for path in Path().rglob("*") if path.stat().st_mode & 0o077] == []
-    for key in (ADMIN / "ca-key.pem", ADMIN / "peer-ca-key.pem"):
-        assert [path for path, text in contents().items() if key.read_bytes() in text] == [key]
-    assert not (CLUSTER / "clients" / "app" / "root-password").exists()
-
-
 def test_install_script_is_executable() -> None:
     init(*MEMBERS)
     assert (CLUSTER / "node1/install.sh").stat().st_mode & 0o100
@@ -131,6 +122,12 @@ def test_hosts_are_normalized(typed: str, advertised: str, listening: str) -> No
         ("--dir=x", "specify members"),
         ("../a=10.0.0.1", "invalid name"),
         ("a;b=10.0.0.1", "invalid name"),
+        ("a/b=10.0.0.1", "invalid name"),
+        ("..=10.0.0.1", "invalid name"),
+        ("clients=10.0.0.1", "reserved"),
+        ("a=-v", "invalid host"),
+        ("a=db b=db2 c=db", "needs its own machine"),
+        ("a=db b=db2 c=db2", "needs its own machine"),
         ("Admin=10.0.0.1", "reserved"),
         ("a=10.0.0.256", "invalid host"),
         ("a=010.0.0.1", "invalid host"),

@@ -1,7 +1,9 @@
 """However copies of the folder are merged, a revocation covers all that was issued without it."""
 
+import json
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import asdict, replace
 from itertools import product
 from pathlib import Path
 from random import Random
@@ -10,10 +12,11 @@ from typing import NamedTuple
 
 import pytest
 
+from pyetcd.deployment import InitError
 from pyetcd.deployment.authority import CLIENT, KeyPair
-from pyetcd.deployment.draft import Record
+from pyetcd.deployment.draft import Record, State
 from pyetcd.deployment.history import FOUND, ISSUED, SUPPLIED, History, Origin
-from pyetcd.deployment.layout import LEDGER
+from pyetcd.deployment.layout import LEDGER, STATE
 from pyetcd.deployment.ledger import Ledger
 
 pytestmark = pytest.mark.slow
@@ -161,3 +164,72 @@ def test_dropping_a_ca_forgets_only_its_certificates_and_locks_out_nobody(tmp_pa
         ledger.forget(CAS[0])
         assert [record.holder for record in ledger.records] == [HOLDERS[1]]
         assert not ledger.locked_out()
+
+
+def test_discarded_commit_loses_its_runs_but_no_certificate_or_revocation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyetcd.deployment.ledger.is_in_git", lambda _: True)
+    copy, ledgers = Copy(tmp_path), []
+    for holder in HOLDERS:
+        with copy.command() as ledger:
+            ledger.add(holder, FILES[0], CAS[0].issue("app", [CLIENT]).certificate)
+            ledger.revoke(holder.__eq__)
+            copy.state.runs += [f"{holder} 1", f"{holder} 2"]
+            copy.state.gaps |= {f"{holder} {number}": "2026-01-01" for number in (1, 2)}
+        ledgers.append(copy.read(tmp_path / LEDGER))
+    before, copy.state = copy.state, Copy(tmp_path).state
+    copy.write(tmp_path / LEDGER, ledgers[0])
+    with copy.command() as ledger:
+        assert (ledger.records, ledger.locked_out()) == (before.certificates, {*HOLDERS})
+    assert (copy.state.runs, copy.state.gaps) == (before.runs[:2], before.gaps)
+    lines = copy.text(tmp_path / LEDGER).splitlines()
+    assert len(lines) == len({*lines})
+
+
+def test_withdrawn_certificate_leaves_no_record(tmp_path: Path) -> None:
+    copy = Copy(tmp_path)
+    with copy.command() as ledger:
+        kept, withdrawn = (ledger.add(HOLDERS[0], FILES[0], ca.certificate) for ca in CAS)
+        ledger.withdraw(withdrawn)
+    with copy.command() as ledger:
+        assert ledger.records == [kept]
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [("1f", "1g"), ("client.pem", "new.pem"), ("+00:00", ""), ("revoked", "x"), ("after", "x")],
+)
+def test_damaged_line_is_never_skipped(tmp_path: Path, damage: tuple[str, str]) -> None:
+    copy, history = Copy(tmp_path), History()
+    history.origins[Record(HOLDERS[0], FILES[0], "1f", "", "")] = Origin(ISSUED, 1, set())
+    history.revocations[HOLDERS[0]].add("2026-01-01T00:00:00+00:00")
+    copy.write(tmp_path / LEDGER, "\n\n".join(history.lines()).replace(*damage).encode())
+    with pytest.raises(InitError, match="is damaged"):
+        Ledger(copy, tmp_path)
+
+
+@pytest.mark.parametrize("identity", ["cluster", "another"])
+def test_what_a_merge_by_an_earlier_release_has_dropped_is_recovered_in_order(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, identity: str
+) -> None:
+    """A revocation covers the certificates of all commits that do not follow it."""
+    old, new = (Record(HOLDERS[0], FILES[0], serial, "", "") for serial in "12")
+    revoked = replace(old, revoked_at="2026-01-01T00:00:00+00:00")
+    monkeypatch.setattr("pyetcd.deployment.git.merges", lambda _: [[0, 1], [2, 3]])
+    states: dict[int, bytes] = {}
+
+    def versions(path: Path, commits: list[int]) -> dict[int, bytes]:
+        return {commit: states[commit] for commit in commits if path.name == STATE}
+
+    monkeypatch.setattr("pyetcd.deployment.git.versions", versions)
+    for revoking, issuing in product(range(4), repeat=2):
+        for commit in range(4):
+            records = [new] * (commit == issuing) + [revoked] * (commit == revoking)
+            states[commit] = json.dumps(asdict(State(identity, certificates=records))).encode()
+        follows = issuing == revoking or issuing // 2 > revoking // 2
+        with (copy := Copy(tmp_path)).command() as ledger:
+            found = {record: not record.revoked_at for record in ledger.records}
+        assert found == ({old: False, new: follows} if identity == "cluster" else {})
+        history = History().load(copy.read(tmp_path / LEDGER), tmp_path)
+        assert {record: bool(origin.after) for record, origin in history.origins.items()} == found

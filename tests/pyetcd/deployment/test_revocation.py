@@ -75,6 +75,45 @@ def test_all_certificates_of_the_holder_are_revoked(
     assert change(ClusterFolder.generate) == ""
 
 
+@pytest.mark.parametrize(
+    ("command", "folder"),
+    [("remove a", "a"), *((f"revoke {name}/", name) for name in ("a", "clients/a", "clients/aa"))],
+)
+def test_holders_with_similar_names_are_left_alone(command: str, folder: str) -> None:
+    init("node1=10.0.0.1", "a=10.0.0.2", "aa=10.0.0.22")
+    append(ADMIN / "clients.txt", "a aa\n")
+    change(ClusterFolder.generate)
+    before = copy("before")
+    init(*command.split())
+    assert {str(Path(name).parent) for name in revoked_in(before)} == {folder}
+    clients = {f"clients/{name}" for name in (ADMIN / "clients.txt").read_text().split()}
+    assert clients == {"clients/a", "clients/aa"} - {folder}
+
+
+@pytest.mark.parametrize("command", ["revoke node2", "remove node2"])
+def test_certificates_that_only_a_members_folder_knows_are_revoked(command: str) -> None:
+    create()
+    for name, ca in (("client", "ca"), ("server", "ca"), ("peer", "peer-ca")):
+        company.issue(NODE2 / name, "node2", ADMIN / ca)
+    before, keys = copy("before"), {path.read_bytes() for path in NODE2.glob("*-key.pem")}
+    if command.startswith("revoke"):
+        shutil.rmtree(NODE1)  # A delivered folder is generated again, with the new lists.
+    init(*command.split())
+    assert revoked_in(before) == OF_NODE2
+    assert keys.isdisjoint(contents(CLUSTER).values())
+
+
+def test_certificates_that_an_older_backup_lacks_are_recorded_before_they_are_replaced() -> None:
+    create()
+    backup = contents(ADMIN)
+    init("renew")
+    unrecorded = copy("unrecorded")
+    restore(contents(CLUSTER) | backup)
+    for line in ("renew", "revoke node2", "revoke app"):
+        init(*line.split())
+    assert revoked_in(unrecorded) == {*OF_NODE2, "clients/app/client.pem"}
+
+
 def test_enrolling_a_client_again_does_not_revive_the_lost_certificate() -> None:
     create()
     lost = APP.rename("lost")
@@ -219,6 +258,7 @@ def test_shared_certificate_is_revoked_once_no_member_needs_it() -> None:
     for folder in (NODE1, NODE2):
         for name in ("peer.pem", "peer-key.pem"):
             shutil.copy(name, folder)
+    assert "not revoked" not in change(ClusterFolder.generate)
     assert f"is not revoked, because {NODE1 / 'peer.pem'} is the same" in init("remove", "node2")
     assert not is_revoked(Path("peer.pem"))
     for name in ("peer.pem", "peer-key.pem"):

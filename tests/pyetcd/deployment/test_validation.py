@@ -2,12 +2,13 @@
 
 import shutil
 import sys
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 import pytest
 
 from pyetcd.config import parse
+from pyetcd.config.command_line import BOOLEANS
 from pyetcd.config.flags import FLAGS, Kind, Support
 from pyetcd.deployment import InitError, command, settings
 from pyetcd.deployment.machines import parse_machines
@@ -28,7 +29,6 @@ BAD_LOCATIONS = [
 MISTAKES = """\
 ETCD_DATA_DIR=~/data
 ETCD_DATA_DIR=memory
-ETCD_FORCE_NEW_CLUSTER=True
 ETCD_LISTEN_METRICS_URLS=http://0.0.0.0:2379
 ETCD_LISTEN_METRICS_URLS=http://[::]:2380
 ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379,https://127.0.0.1:2379
@@ -132,6 +132,13 @@ def append(path: Path, line: str) -> None:
 def test_invalid_value_is_refused_by_name(lines: str) -> None:
     with pytest.raises(InitError, match=lines.rpartition("|")[2].partition("=")[0]):
         validate(environment(lines))
+
+
+@pytest.mark.parametrize(("word", "forces"), BOOLEANS.items())
+def test_no_spelling_forces_a_new_cluster_even_if_it_is_in_use(word: str, forces: bool) -> None:
+    variables = environment(f"ETCD_FORCE_NEW_CLUSTER=' {word.title()}'")
+    with pytest.raises(InitError, match="would remove the other") if forces else nullcontext():
+        validate(variables, variables.items())
 
 
 @pytest.mark.parametrize("lines", UNLIKELY.splitlines())

@@ -43,6 +43,8 @@ class State(NamedTuple):
 
 
 CRLS = ("crl.pem", "peer-crl.pem")
+# The flags that each lift some of the safeguards
+OVERRIDES = ("--allow-downtime", "--ignore-health", "--take-over")
 _deployed: dict[int, State] = {}
 
 
@@ -56,10 +58,11 @@ class Lab:
         self.lost_verdicts: Iterator[bool] = iter(())
         # By the machine's identity, the ID of the run that has locked it
         self.locks: dict[int, str] = {}
-        # The arguments of the last restore
+        # The arguments and the backups of the last restore
         self.restore_arguments: tuple[str, ...] = ()
-        # The directories that were last set aside
-        self.set_aside_directories: tuple[str, ...] = ()
+        self.restore_upload = b""
+        # The last arguments of each step, by its event
+        self.arguments: dict[str, tuple[str, ...]] = {}
         # Why members have not responded, with one item for each attempt
         self.failed_probes: list[str] = []
         self._idle: list[object] = []
@@ -129,10 +132,14 @@ class Lab:
         assert result.status == 1, result.output
         return result
 
-    def refuse(self, line: str = "") -> str:
-        """Run a command that must fail without changing anything, and return its output."""
+    def refuse(self, line: str = "", *, unless: str = "") -> str:
+        """Run a command that must fail without changing anything, and return its output.
+
+        No flag may change that, apart from `unless` and those that the output suggests.
+        """
         before = self.state()
         output = self.fail(line).output
+        self.fail(f"{line} {overrides_except(unless + output)}")
         assert self.state() == before
         return output
 
@@ -251,6 +258,10 @@ class Lab:
     def check_step(self, name: str, host: Host, step: str, arguments: tuple[str, ...], upload: Any):
         """Check the rules about the order of steps."""
         world, member = self.world, self.world.member_of(host)
+        if isinstance(upload, dict):
+            keys = {Path(path).stem for path in upload if b"PRIVATE KEY" in upload[path]}
+            own = {"client-key", "peer-key", "server-key"}
+            assert keys == (own if step in ("prepare", "activate") else set())
         if step == "claim":  # A new plan begins.
             self._stopped.clear()
         elif step == "prepare":
@@ -319,7 +330,8 @@ class _Remote:
     def _run(self, step: str, arguments: tuple[str, ...], upload: Any, download: Any) -> None:
         name, host = self.machine.name, self._host
         mode = arguments[:1] if step in ("activate", "revert") else ()
-        with self._lab.event(" ".join((step, *mode, name))):
+        with self._lab.event(event := " ".join((step, *mode, name))):
+            self._lab.arguments[event] = arguments
             self._connect(step)
             self._lab.check_step(name, host, step, arguments, upload)
             self._perform(host, step, arguments, upload, download)
@@ -346,6 +358,7 @@ class _Remote:
                 if not host.reaches_backups:
                     raise model.Rejected
             case "activate":
+                assert host.last_run == self._run_id, "another copy of the folder may undo this"
                 host.activate(*arguments, {Path(name).name: upload[name] for name in upload})
                 self._lab.world.delivered |= {
                     (host.disk, port, upload[f"member/{port.lower()}.pem"])
@@ -359,15 +372,16 @@ class _Remote:
                 assert host.files.get(ETC + "member") in (None, upload["member/member"])
                 host.uninstall()
             case "set_aside":
-                self._lab.set_aside_directories = arguments
                 host.move_data_aside(arguments[0])
             case "send_backups":
                 assert arguments[0].startswith("/")
-                download.write(b"a backup" * host.has_backups)
+                origin = f"a backup from {self.machine.host}:{arguments[0]} as {arguments[1]}\n"
+                download.write(origin.encode() * host.has_backups)
                 download.write(b"incomplete" * bool(self._lab.world.running()))
             case "try_restore" | "restore":
                 upload.seek(0)
-                if b"a backup" not in upload.read() and "s3://bucket" not in arguments:
+                self._lab.restore_upload = backups = upload.read()
+                if b"a backup" not in backups and "s3://bucket" not in arguments:
                     raise StepFailed(f"{step} failed")
                 if step == "try_restore":
                     return
@@ -430,6 +444,10 @@ def source(version: str) -> str:
 
 def members(*numbers: int) -> str:
     return " ".join(f"node{number}=10.0.0.{number}" for number in numbers)
+
+
+def overrides_except(text: str = "") -> str:
+    return " ".join(flag for flag in OVERRIDES if flag not in text)
 
 
 def _copy(world: World) -> World:

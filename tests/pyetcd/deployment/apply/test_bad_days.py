@@ -40,7 +40,7 @@ def lose_a_laptop(lab: Lab) -> bytes:
 # --------------------------------------------------------------------------------------- health
 
 
-@pytest.mark.parametrize(("size", "flags"), [(3, ""), (1, "--allow-downtime")])
+@pytest.mark.parametrize(("size", "flags"), [(3, ""), (1, "--allow-downtime --take-over")])
 @pytest.mark.parametrize(("setting", "limit"), [(TINY_QUOTA, 20), (BAD_BACKUPS, 400)])
 def test_a_change_that_harms_the_health_is_reverted(
     lab: Lab, size: int, flags: str, setting: str, limit: int
@@ -121,7 +121,8 @@ def test_a_problem_of_a_new_member_fails_the_run_but_keeps_the_member(lab: Lab) 
     lab.deploy()
     lab.init("add node4=10.0.0.4")
     lab.set(BAD_BACKUPS, "members/node4.env")
-    assert "new problems:\n  node4 has saved no backup." in lab.fail("--timeout 20s").output
+    output = lab.fail("--timeout 20s --allow-downtime --take-over").output
+    assert "new problems:\n  node4 has saved no backup." in output
     lab.check_converged()
 
 
@@ -276,7 +277,8 @@ def test_nothing_is_installed_until_the_members_can_reach_each_other(
         lab.deploy()
         lab.init("add node4=10.0.0.4")
     lab.world.blocked["10.0.0.4"] = "No route to host"
-    assert "node1 cannot reach node4 at 10.0.0.4:2380: No route" in lab.refuse(source("1.5"))
+    output = lab.refuse(source("1.5"), unless="--ignore-health")
+    assert "node1 cannot reach node4 at 10.0.0.4:2380: No route" in output
     lab.world.blocked.clear()
     lab.apply(source("1.5"))
 
@@ -287,7 +289,7 @@ def test_a_running_member_that_refuses_connections_is_behind_a_firewall(lab: Lab
     lab.init("renew")
     lab.apply()
     lab.init("add node4=10.0.0.4")
-    assert "node4 cannot reach node1" in lab.refuse()
+    assert "node4 cannot reach node1" in lab.refuse(unless="--ignore-health")
 
 
 def test_a_change_of_the_membership_restarts_no_other_member(lab: Lab) -> None:

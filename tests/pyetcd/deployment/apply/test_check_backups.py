@@ -70,7 +70,7 @@ def test_no_member_is_changed_until_all_machines_can_save_backups(lab: Lab, line
     lab.apply()
     lab.set(line)
     lab.world.host(1).reaches_backups = False
-    result = lab.fail()
+    result = lab.fail("--allow-downtime --take-over")
     assert "before any member was changed" in result.output
     assert {event.split()[0] for event in result.events} == {"claim", "prepare", "try_backups"}
     lab.world.host(1).reaches_backups = True

@@ -4,17 +4,20 @@ import json
 import ssl
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from ipaddress import ip_address
+from itertools import permutations, product
 from pathlib import Path
 from threading import Thread
 from unittest.mock import Mock
 
 import pytest
 
+from pyetcd.client.v3.admin import Member
 from pyetcd.deployment.apply import relay
-from pyetcd.deployment.apply.cluster import Cluster, View
+from pyetcd.deployment.apply.cluster import Cluster, Probe, View
+from pyetcd.deployment.apply.health import Health, Issue
 from pyetcd.deployment.apply.remote import Relay
 from pyetcd.deployment.apply.tunnel import Routes
 from pyetcd.deployment.authority import SERVER, KeyPair
@@ -31,11 +34,13 @@ class LaggingMember(BaseHTTPRequestHandler):
 
     readiness = 503
     members: Sequence[object] = ()
+    # Further fields of every response
+    fields: Mapping[str, object] = {}
 
     def do_GET(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
         header = {"member_id": "1", "cluster_id": "3"}
-        body = json.dumps({"header": header, "leader": "2", "members": self.members})
+        body = json.dumps({"header": header, "leader": "2", "members": self.members, **self.fields})
         self.send_response(self.readiness if self.path == "/readyz" else 200)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
@@ -60,9 +65,37 @@ def url() -> Iterator[str]:
         server.shutdown()
 
 
-def test_a_member_that_is_alive_but_behind_is_not_ready(url: str, read: Read) -> None:
-    [probe] = Cluster(read, [url]).view().probes
-    assert (probe.member_id, probe.leader, probe.is_ready) == (1, 2, False)
+def test_a_member_is_ready_only_if_it_has_a_leader_and_says_so(
+    url: str, read: Read, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for leader, status in product((0, 1, 2), (200, 404, 500, 503)):
+        monkeypatch.setattr(LaggingMember, "readiness", status)
+        monkeypatch.setattr(LaggingMember, "fields", {"leader": str(leader)})
+        is_ready = leader != 0 and status == 200
+        assert Cluster(read, [url]).view() == View((Probe(url, 1, 3, leader, is_ready),))
+
+
+def test_a_verdict_counts_only_as_a_whole(
+    url: str, read: Read, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    issues = Issue("warning", "backup", "None yet.", "a"), Issue("critical", "alarm", "Full.", "b")
+    verdict = {"status": "critical", "summary": "Down.", "failure_tolerance": -1}
+    verdict["issues"] = [issue._asdict() for issue in issues]
+    cluster = Cluster(read, [url])
+    view = cluster.view()
+    for lost in ("", *verdict):
+        fields = {name: value for name, value in verdict.items() if name != lost}
+        monkeypatch.setattr(LaggingMember, "fields", fields)
+        assert cluster.health(view) == (None if lost else Health("critical", "Down.", -1, issues))
+
+
+def test_a_machines_member_has_its_name_or_else_its_address_and_no_name() -> None:
+    machine, elsewhere = Machine("ab", "a.test"), "https://b.test:2380"
+    places = product(("ab", "", "a", "abc"), (machine.url(2380), elsewhere))
+    known = [Member(number, name, (url,), (), False) for number, (name, url) in enumerate(places)]
+    for members in permutations(known[1:], 2):
+        expected = next((member for member in known[1:3] if member in members), None)
+        assert View((Probe("", 1, 1, 1, True, members),)).member(machine) == expected
 
 
 def test_only_a_member_without_authentication_is_reported_as_open(etcd: Server, read: Read) -> None:
@@ -74,9 +107,10 @@ def test_only_a_member_without_authentication_is_reported_as_open(etcd: Server, 
     assert not cluster.lacks_authentication()
 
 
-def test_a_change_reaches_the_cluster(etcd: Server, read: Read) -> None:
+def test_a_change_goes_through_a_ready_member(etcd: Server, url: str, read: Read) -> None:
     cluster = Cluster(read, etcd.endpoints)
-    cluster.change(cluster.view(), lambda admin: admin.user_add("app", "secret"))
+    view = View((Probe(url, 1, 3, 2, is_ready=False), *cluster.view().probes))
+    cluster.change(view, lambda admin: admin.user_add("app", "secret"))
     assert [*etcd.client.user_list()] == ["app"]
 
 
@@ -85,9 +119,13 @@ def test_a_member_that_only_the_cluster_lists_is_asked_too_unless_it_is_skipped(
 ) -> None:
     unlisted = url.replace("http:", "https:")
     monkeypatch.setattr(LaggingMember, "readiness", 200)
-    monkeypatch.setattr(LaggingMember, "members", [{"ID": "2", "clientURLs": [unlisted]}])
+    members = [
+        {"ID": "1", "clientURLs": [f"{unlisted}/known"]},
+        {"ID": "2", "clientURLs": [f"{url}/unencrypted", unlisted]},
+    ]
+    monkeypatch.setattr(LaggingMember, "members", members)
     cluster = Cluster(read, [url])
-    [error] = cluster.view().errors
+    [_], [error] = cluster.view()
     assert error.startswith(f"{unlisted}: ")
     cluster.skipped = {unlisted}
     assert cluster.view().errors == ()
@@ -108,13 +146,16 @@ def test_a_member_whose_name_only_ssh_knows_is_asked_through_its_machine(
     assert health.tolerance == 0
 
 
-def test_another_member_is_asked_if_the_leader_reports_no_health(
-    etcd: Server, url: str, read: Read
+def test_the_leader_reports_the_health_or_else_another_ready_member(
+    etcd: Server, url: str, read: Read, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cluster = Cluster(read, etcd.endpoints)
-    [follower] = cluster.view().probes
-    probes = (follower._replace(url=url), follower._replace(member_id=0))
-    assert cluster.health(View(probes)) is not None
+    cluster, leader = Cluster(read, []), Probe(url, 2, 3, 2, is_ready=True)
+    follower = leader._replace(url=etcd.endpoints[0], member_id=1)
+    assert cluster.health(View((leader, follower))).tolerance == 0
+    assert cluster.health(View((leader, follower._replace(is_ready=False)))) is None
+    verdict = {"status": "", "summary": "", "failure_tolerance": -1, "issues": []}
+    monkeypatch.setattr(LaggingMember, "fields", verdict)
+    assert cluster.health(View((follower, leader))).tolerance == -1
 
 
 def test_a_machine_that_cannot_connect_to_its_own_member_is_bypassed(url: str, read: Read) -> None:

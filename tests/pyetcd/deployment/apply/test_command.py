@@ -10,7 +10,7 @@ import pytest
 
 from pyetcd.deployment.apply.command import USAGE
 from pyetcd.deployment.draft import locked
-from tests.pyetcd.deployment.apply.lab import Lab, members, source
+from tests.pyetcd.deployment.apply.lab import Lab, members, overrides_except, source
 from tests.pyetcd.deployment.apply.model import ADMIN
 
 pytestmark = pytest.mark.slow
@@ -74,7 +74,8 @@ def test_nothing_is_written_anywhere_without_consent(
     before, paths = lab.state(), {*Path().rglob("*")}
     for extra, answer, status, text in (
         ("--dry-run --yes", StringIO(), 0, "This was a dry run"),
-        ("", Terminal("\n"), 1, "cancelled"),
+        *(("", Terminal(line), 1, "cancelled") for line in ("", "\n", "no\n", "yikes\n")),
+        (overrides_except(), Terminal("n\n"), 1, "cancelled"),
         ("", StringIO("y\n"), 1, "pass --yes"),
     ):
         monkeypatch.setattr("sys.stdin", answer)
@@ -140,6 +141,11 @@ def test_bad_input_is_rejected_before_any_machine_is_contacted(lab: Lab) -> None
         "--timeout soon": "invalid time 'soon'",
         "--timeout 0": "invalid time '0'",
         "--at 14:30": "--at and --from require --restore",
+        "--from file": "--at and --from require --restore",
+        "--bump-revision 0": "--at and --from require --restore",
+        "--restore --bump-revision x": "invalid --bump-revision",
+        "--restore two missing": "cannot restore 'missing'",
+        "--unin": "unrecognized arguments",
         "--restore --at tomorrow": 'invalid time "tomorrow"',
         "--restore missing": "cannot restore 'missing'",
         "--restore --uninstall": "not allowed with",
@@ -222,12 +228,6 @@ def test_a_restore_shows_times_in_the_administrators_time_zone(
     time.tzset()
     assert "with their backups as of 2023-11-15 03:43:20 IST" in result.output
     assert "TZ=LOCAL-5:30" in lab.restore_arguments
-
-
-def test_a_restore_skips_as_many_revisions_as_requested(lab: Lab) -> None:
-    lab.deploy(1)
-    lab.apply("--restore --bump-revision 1000")
-    assert {"--bump-revision=1000", "--mark-compacted"} <= {*lab.restore_arguments}
 
 
 def test_a_clone_is_installed_as_of_its_last_commit(

@@ -1,7 +1,11 @@
 """Which differences between two verdicts count as a change for the worse."""
 
+import re
+from pathlib import Path
+
 import pytest
 
+from pyetcd import monitoring
 from pyetcd.deployment.apply.health import Health, Issue, find_regressions
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report
@@ -28,12 +32,9 @@ def issue(check: str, member: str = "", severity: str = "warning") -> Issue:
         (None, ALARM._replace(member="faulty"), True),
         (issue("memory", "b"), ALARM, True),
         (issue("memory"), issue("backup"), True),
-        (None, issue("mixed_versions"), False),
-        (None, issue("slow_disk", "a"), False),
         (None, issue("member_down", "b"), True),
         (None, issue("member_down", "faulty"), False),
         (issue("member_down", "b"), issue("disk_full", "b"), False),
-        (None, issue("backup_space", "a"), False),
         (issue("backup_space", "b"), issue("disk_full", "b"), False),
         (issue("slow_disk", "b"), issue("member_down", "b"), True),
         (issue("memory", "a"), issue("backup", "a"), True),
@@ -49,6 +50,16 @@ def test_only_a_new_or_more_severe_issue_counts(
     earlier = Health("", "", 1, (known, before) if before else (known,))
     later = Health("", "", 1, (known, after))
     assert find_regressions(earlier, later, "a", ["faulty"]) == [after] * is_worse
+
+
+def test_every_documented_check_counts_unless_no_change_is_to_blame_for_it() -> None:
+    table = Path(monitoring.__path__[0], "health.md").read_text().partition("| `check` |")[2]
+    checks = re.findall(r"\w+", " ".join(re.findall(r"^\| (`.*?) \|", table, re.MULTILINE)))
+    healthy = Health("", "", 1)
+    issues = tuple(issue(check, "a") for check in checks)
+    found = find_regressions(healthy, healthy._replace(issues=issues))
+    excused = {"mixed_versions", "crl_mismatch", "slow_disk", "clock_skew", "backup_space"}
+    assert {*checks} - {regression.check for regression in found} == excused
 
 
 @pytest.mark.parametrize(("data_bytes", "stops_writes"), [(99, False), (100, True), (130, True)])

@@ -3,13 +3,14 @@
 from contextlib import nullcontext
 from itertools import product
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from pyetcd.client.v3.admin import Member
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.cluster import Probe, View
-from pyetcd.deployment.apply.health import Health
+from pyetcd.deployment.apply.health import UNKNOWN, Health, Issue
 from pyetcd.deployment.apply.monitor import Monitor
 from pyetcd.deployment.machines import Machine
 
@@ -71,3 +72,13 @@ def test_the_leader_decides_who_the_members_are() -> None:
     _, *outdated = view_of(("ready",) * 3).probes
     for position in range(3):
         assert View((*outdated[:position], leader, *outdated[position:])).members == leader.members
+
+
+def test_a_wait_for_health_ends_early_only_if_all_is_well_or_writes_have_stopped() -> None:
+    backup, alarm = Issue("warning", "backup", ""), Issue("critical", "alarm", "")
+    for moments in product([[UNKNOWN], [], [backup], [backup, alarm]], repeat=3):
+        monitor = ScriptedMonitor([View()] * 3)
+        verdicts = [None if UNKNOWN in issues else Health("", "", 1, issues) for issues in moments]
+        monitor.cluster.health = Mock(side_effect=verdicts)
+        final = [issues for issues in moments if not issues or alarm in issues]
+        assert monitor.await_health(lambda health: health.issues) == [*final, moments[-1]][0]

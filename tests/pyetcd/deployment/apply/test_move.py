@@ -4,13 +4,16 @@ from contextlib import nullcontext
 from io import BytesIO
 from itertools import permutations, product
 from pathlib import Path
+from types import SimpleNamespace
+from typing import IO
 
 import pytest
 
 from pyetcd.backup.move import LogEnd
 from pyetcd.deployment.apply import move
-from pyetcd.deployment.apply.move import choose_source, require_last_write
-from pyetcd.deployment.apply.remote import StepFailed
+from pyetcd.deployment.apply.move import choose_source, fetch_logs, require_last_write
+from pyetcd.deployment.apply.remote import Installed, StepFailed, pack
+from pyetcd.deployment.machines import Machine
 from pyetcd.server.branches.revision_floor import Revisions
 from pyetcd.server.cluster.membership import Member
 
@@ -53,8 +56,11 @@ def test_data_of_an_interrupted_ordinary_restore_is_not_moved() -> None:
 def test_later_write_of_any_member_through_either_api_stops_the_move(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    archive, names = BytesIO(), ["member/snap/1", "member/wal/2"]
+    pack({f"./m1.etcd/{name}": b"damaged" for name in names}, archive)
     with pytest.raises(StepFailed, match="unreadable"):
-        require_last_write([], BytesIO(), "m1", tmp_path)
+        require_last_write([], archive, "m1", tmp_path)
+    assert sorted(files_in(tmp_path / "restored")) == names
     same = log_end(1, 2, 20)
     monkeypatch.setattr(move, "read_log_end", lambda _: same._replace(cluster_id=NEW))
     cases = product(range(3), range(3), (OLD, NEW), (OLD, NEW), (1, -1))
@@ -65,3 +71,29 @@ def test_later_write_of_any_member_through_either_api_stops_the_move(
         is_later = origin == OLD and 2 in (v2, v3)
         with pytest.raises(StepFailed, match="m2 has later writes") if is_later else nullcontext():
             require_last_write([same, other][::order], BytesIO(), "m1", tmp_path / str(number))
+
+
+def files_in(directory: Path) -> dict[str, str]:
+    paths = filter(Path.is_file, directory.rglob("*"))
+    return {str(path.relative_to(directory)): path.read_text() for path in paths}
+
+
+def test_logs_are_read_from_the_directories_that_each_member_has_used(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def send(_step: str, directory: str, name: str, download: IO[bytes]) -> None:
+        names = ("1", "2", "set-aside/3", "../4")
+        pack({f"backups/{name}/{file}": directory.encode() for file in names}, download)
+
+    found = {
+        Machine("a", "new"): Installed(),
+        Machine("a", "old"): Installed({"pyetcd.env": b"ETCD_DATA_DIR=/a"}),
+        Machine("a", "older"): Installed({"pyetcd.env": b"ETCD_DATA_DIR=/b\nETCD_WAL_DIR=/wal"}),
+    }
+    remotes = dict.fromkeys(found, SimpleNamespace(run=send))
+    rollout = SimpleNamespace(survey=SimpleNamespace(installed=found), remotes=remotes, say=print)
+    monkeypatch.setattr(move, "read_log_end", files_in)
+    assert fetch_logs(rollout, tmp_path) == [
+        {"member/snap/1": snap, "member/snap/2": snap, "member/wal/1": wal, "member/wal/2": wal}
+        for snap, wal in (("/a/member/snap", "/a/member/wal"), ("/b/member/snap", "/wal"))
+    ]

@@ -8,6 +8,7 @@ from itertools import combinations_with_replacement, permutations, product
 import pytest
 
 from pyetcd.client.v3.admin import Member
+from pyetcd.config.flags import FLAGS
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.cluster import Probe, View
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired
@@ -536,3 +537,18 @@ def test_a_step_tells_whether_it_starts_a_process_and_replaces_the_program() -> 
     assert starting == {"START", "MOVE", "JOIN", "RESTART"}
     steps = make_plan(Situation().set().change("b", version="").survey)
     assert [step.machine.name for step in steps if step.builds] == ["b"]
+
+
+@pytest.mark.slow
+def test_any_setting_but_the_member_list_takes_a_restart() -> None:
+    names = {flag.environment for flag in FLAGS.values() if flag.environment}
+    for name in {*names, "AWS_SECRET_ACCESS_KEY"} - {settings.MEMBER_LIST}:
+        assert Situation("a").set({name: "new"}).plan(allow_downtime=True) == "restart a", name
+
+
+def test_any_changed_or_missing_credential_is_installed_without_a_restart() -> None:
+    for path in (path for paths in CREDENTIALS.values() for path in paths):
+        [installed] = Situation("a").installed.values()
+        others = {name: found for name, found in installed.digests.items() if name != path}
+        for digests in (others, others | {path: "edited"}):
+            assert Situation("a").change("a", digests=digests).plan() == "update a", path

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+import tarfile
 from base64 import b64decode, b64encode
 from collections.abc import Callable
 from contextlib import closing
@@ -13,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.deployment import command
-from pyetcd.deployment.apply.remote import Remote, StepFailed
+from pyetcd.deployment.apply.remote import Remote, Service, StepFailed
 from pyetcd.deployment.machines import Machine
 
 Connect = Callable[[str], Remote]
@@ -68,19 +69,64 @@ def test_a_download_is_kept_apart_from_the_login_and_the_messages(
 
 
 @pytest.mark.parametrize(
-    ("properties", "has_exited"),
+    ("properties", "flags"),
     [
-        ("ActiveState=activating NRestarts=0 Job=", False),
-        ("ActiveState=activating NRestarts=1 Job=", True),
-        ("ActiveState=inactive NRestarts=0 Job=7", False),
-        ("ActiveState=failed NRestarts=0 Job=", True),
+        ("", ""),
+        ("ActiveState=active MainPID=7 UnitFileState=enabled", "is_running is_active is_enabled"),
+        ("ActiveState=activating MainPID=7 NRestarts=0 Job=", "is_running"),
+        ("ActiveState=deactivating MainPID=7 UnitFileState=enabled-runtime", "is_running"),
+        ("ActiveState=activating MainPID=0 NRestarts=1 Job=", "has_exited"),
+        ("ActiveState=inactive NRestarts=0 Job=7 UnitFileState=disabled", ""),
+        ("ActiveState=inactive NRestarts=0 Job=", "has_exited"),
+        ("ActiveState=failed NRestarts=0 Job=", "has_exited"),
     ],
 )
-def test_a_member_has_exited_if_systemd_has_restarted_it_or_will_not_start_it(
-    connect: Connect, properties: str, has_exited: bool
+def test_the_state_of_the_service_follows_systemds_properties(
+    connect: Connect, properties: str, flags: str
 ) -> None:
     remote = connect(report("begin") + report("service", properties.replace(" ", "\n")))
-    assert remote.service().has_exited == has_exited
+    assert remote.service() == Service(**dict.fromkeys(flags.split(), True))
+
+
+@pytest.mark.parametrize("name", ["data", "service"])
+def test_a_machine_has_data_or_systemd_only_if_it_says_so(connect: Connect, name: str) -> None:
+    found = connect("".join(map(report, ("begin", "digests", "version", name)))).status("/data")
+    assert (found.has_data, found.has_systemd) == (name == "data", name == "service")
+
+
+@pytest.mark.parametrize("outcome", ["held", "busy", "same"])
+def test_the_machine_decides_who_has_its_lock(connect: Connect, outcome: str) -> None:
+    with closing(connect("echo held\n" + report("lock", outcome))) as remote:
+        assert remote.lock() == outcome
+
+
+@pytest.mark.parametrize("end", ["exit 1", "exit 255", "kill -KILL $$"])
+@pytest.mark.parametrize("output", ["", report("begin")], ids=["silent", "begun"])
+def test_a_step_that_does_not_finish_fails_and_is_not_repeated(
+    connect: Connect, output: str, end: str
+) -> None:
+    remote = connect(f"echo once >> attempts\n{output}{end}")
+    with pytest.raises(StepFailed) as failure:
+        remote.run("place")
+    assert (failure.value.machine, Path("attempts").read_text()) == (remote.machine, "once\n")
+
+
+def test_an_upload_is_private_and_ends_with_a_marker(connect: Connect) -> None:
+    connect("/bin/cat > received").run("activate", upload={"first": b"1", "second": b"2"})
+    with tarfile.open("received", ignore_zeros=True) as archive:
+        entries = [(entry.name, entry.mode, entry.size) for entry in archive]
+    assert entries == [("first", 0o600, 1), ("second", 0o600, 1), ("complete", 0o600, 0)]
+
+
+def test_host_keys_and_forwarding_are_left_to_the_users_configuration(connect: Connect) -> None:
+    with closing(connect('echo "$@" > arguments\n' + report("lock", "held"))) as remote:
+        remote.lock()
+        words = Path("arguments").read_text().partition(" a.test ")[0].split()
+        options = dict(word.partition("=")[::2] for word in words)
+        assert Path(options.pop("ControlPath")).parent.stat().st_mode & 0o077 == 0
+    assert options.pop("ControlPersist") == "no"
+    harmless = {"ConnectTimeout", "ServerAliveInterval", "RemoteCommand", "ControlMaster"}
+    assert options.keys() == {"-T", "-o", *harmless}
 
 
 def test_all_steps_share_the_login_of_the_lock(connect: Connect) -> None:

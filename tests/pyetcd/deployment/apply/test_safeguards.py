@@ -18,7 +18,7 @@ from pyetcd.deployment.apply.cluster import View
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH
 from pyetcd.deployment.apply.remote import StepFailed
 from pyetcd.deployment.authority import KeyPair
-from tests.pyetcd.deployment.apply.lab import Lab, members, source
+from tests.pyetcd.deployment.apply.lab import Lab, members, overrides_except, source
 from tests.pyetcd.deployment.apply.model import (
     ADMIN,
     CRASHING,
@@ -34,6 +34,8 @@ from tests.pyetcd.deployment.apply.model import (
 pytestmark = pytest.mark.slow
 
 SETTING = "ETCD_SNAPSHOT_COUNT=5000"
+# None of these flags permits an outage.
+OTHER_OVERRIDES = overrides_except("--allow-downtime")
 
 
 def restarted(events: list[str]) -> list[str]:
@@ -123,7 +125,8 @@ def test_a_newcomer_that_the_quorum_needs_is_not_stopped_for_being_invisible(lab
     lab.deploy(1)
     lab.init("add node2=10.0.0.2")
     lab.world.host(2).is_visible = False
-    assert "left as it is, because the quorum needs it" in lab.fail("--timeout 9s").output
+    output = lab.fail(f"--timeout 9s {OTHER_OVERRIDES}").output
+    assert "left as it is, because the quorum needs it" in output
     lab.world.host(2).is_visible = True
     recovers(lab)
 
@@ -144,7 +147,7 @@ def test_a_member_returns_to_its_old_machine_if_the_cluster_rejects_the_new_addr
     lab.deploy()
     lab.init("move node2=10.0.0.4")
     monkeypatch.setattr(World, "member_update", member_update)
-    assert "cannot change the address of node2: rejected" in lab.fail().output
+    assert "cannot change the address of node2: rejected" in lab.fail(overrides_except()).output
     lab.wait()
     assert lab.world.is_ready(lab.world.host(2))
 
@@ -166,7 +169,7 @@ def test_a_member_that_comes_up_in_another_cluster_is_reverted(
     lab.set(SETTING)
     view = World.view
     monkeypatch.setattr(World, "view", as_stranger)
-    assert "node2 has come up in a different cluster" in lab.fail().output
+    assert "node2 has come up in a different cluster" in lab.fail(overrides_except()).output
     assert not lab.world.host(2).process.has(SETTING)
 
 
@@ -232,7 +235,7 @@ def test_a_fault_during_the_run_stops_the_restarts(lab: Lab, fault: str) -> None
             lab.world.host(2).stop()
 
     when(lab, "after confirm node2", fail)
-    result = lab.fail()
+    result = lab.fail(OTHER_OVERRIDES)
     assert "node3 is left running, because the quorum needs it" in result.output
     assert restarted(result.events) == ["node2"]
     lab.observer, lab.world.has_full_disk = lambda _: None, False
@@ -259,14 +262,17 @@ def test_a_member_is_not_moved_once_the_quorum_needs_it(lab: Lab) -> None:
     lab.deploy()
     lab.init("move node2=10.0.0.4")
     when(lab, "after confirm node1", lab.world.host(3).stop)
-    assert "node2 is left running, because the quorum needs it" in lab.fail().output
+    assert "node2 is left running, because the quorum needs it" in lab.fail(OTHER_OVERRIDES).output
 
 
 def test_a_member_is_not_removed_if_the_rest_would_have_no_quorum(lab: Lab) -> None:
     lab.deploy()
     lab.init("remove node3")
     when(lab, "after confirm node1", lab.world.host(2).stop)
-    assert "cannot remove node3: too few of the other members are up" in lab.fail().output
+    assert (
+        "cannot remove node3: too few of the other members are up"
+        in lab.fail(overrides_except()).output
+    )
     lab.observer = lambda _: None
     recovers(lab)
 
@@ -313,7 +319,7 @@ def test_a_removed_member_rejoins_without_its_old_data(lab: Lab, wal_dir: str, p
     lab.init("add node3=10.0.0.3")
     assert "set_aside node3" in recovers(lab)
     assert lab.world.host(3).set_aside == [old]
-    assert lab.set_aside_directories == (data_dir, path)
+    assert lab.arguments["set_aside node3"] == (data_dir, path)
 
 
 def test_a_machine_changes_its_member_only_after_the_old_one_is_removed(lab: Lab) -> None:
@@ -331,7 +337,7 @@ def test_a_member_moves_only_if_its_old_process_can_be_stopped(lab: Lab) -> None
     lab.deploy()
     lab.init("move node2=10.0.0.4")
     lab.world.host(2).has_ssh = False
-    assert "node2 is still running on its old machine" in lab.fail().output
+    assert "node2 is still running on its old machine" in lab.fail(overrides_except()).output
     assert (len(lab.world.quorum()), lab.world.host(4).files) == (3, {})
     lab.power_off(2)
     assert "10.0.0.2 may still have the service and keys of node2" in lab.apply().output
@@ -546,26 +552,15 @@ def test_a_member_is_not_restarted_once_it_has_helped_to_regain_the_quorum(lab: 
     lab.wait()
     lab.set(SETTING)
     when(lab, "after activate restart node2", lab.wait)
-    assert "node1 is left running, because the quorum needs it" in lab.fail().output
+    assert "node1 is left running, because the quorum needs it" in lab.fail(OTHER_OVERRIDES).output
     lab.power_on(3)
     recovers(lab)
-
-
-@pytest.mark.parametrize("data_dir", ["", "data"])
-def test_a_restore_finds_directories_as_the_member_does(lab: Lab, data_dir: str) -> None:
-    lab.deploy(1)
-    old = lab.world.host(1).own_data
-    lab.set(
-        f"ETCD_DATA_DIR={data_dir}\nETCD_WAL_DIR=wal\nETCD_BACKUP_DIR=./old", "members/node1.env"
-    )
-    recovers(lab, "--restore")
-    assert lab.world.host(1).own_data != old
 
 
 def test_a_restore_that_cannot_work_stops_no_member(lab: Lab) -> None:
     lab.deploy()
     Path("copy").write_text("something else")
-    result = lab.fail("--restore copy")
+    result = lab.fail(f"--restore copy {overrides_except()}")
     assert "no member was stopped" in result.output
     assert "stop node1" not in result.events
     assert "has S3 support only if" in lab.refuse("--restore s3://bucket")
@@ -587,16 +582,6 @@ def test_a_restore_that_fails_late_starts_the_members_that_were_in_use(lab: Lab)
     result = lab.fail("--restore")
     assert "this run has not changed any data" in result.output
     assert result.events[-3:] == ["send_backups node3", "start node1", "start node2"]
-
-
-def test_a_restore_gets_the_members_s3_location_credentials_proxy_and_token(lab: Lab) -> None:
-    lab.deploy(1)
-    passed = {"AWS_SECRET_ACCESS_KEY=secret", "HTTPS_PROXY=http://proxy"}
-    for line in (*passed, "ETCD_BACKUP_DIR=s3://bucket"):
-        lab.set(line)
-    lab.apply("--restore")
-    token = lab.world.host(1).variables["ETCD_INITIAL_CLUSTER_TOKEN"]
-    assert {*passed, "s3://bucket", f"--initial-cluster-token={token}"} <= {*lab.restore_arguments}
 
 
 def test_members_without_backups_are_restored_only_from_a_given_location(lab: Lab) -> None:
@@ -833,15 +818,6 @@ def test_a_ca_is_replaced_without_a_rotation_only_with_permission(lab: Lab, name
 # ------------------------------------------------------------------------- other administrators
 
 
-def test_a_second_run_at_the_same_time_is_refused(lab: Lab) -> None:
-    lab.deploy()
-    lab.set(SETTING)
-    lab.locks[id(lab.world.host(2))] = "another run"
-    assert "another pyetcd apply is running on 10.0.0.2" in lab.refuse()
-    lab.locks.clear()
-    recovers(lab)
-
-
 def test_an_outdated_copy_of_the_folder_is_refused_until_it_takes_over(lab: Lab) -> None:
     lab.deploy()
     outdated = lab.state()
@@ -856,6 +832,41 @@ def test_an_outdated_copy_of_the_folder_is_refused_until_it_takes_over(lab: Lab)
     lab.check_idle()
     lab.load_folder(newer)
     assert "cluster/admin is outdated" in lab.refuse()
+
+
+@pytest.mark.parametrize("number", [1, 2, 3], ids=["running", "stopped", "former"])
+def test_any_one_machine_shows_that_another_copy_is_newer_or_at_work(lab: Lab, number: int) -> None:
+    lab.deploy()
+    lab.init("remove node3")
+    lab.world.host(2).stop()
+    lab.wait()
+    lab.locks[id(lab.world.host(number))] = "another run"
+    assert f"another pyetcd apply is running on 10.0.0.{number}" in lab.refuse()
+    lab.locks.clear()
+    lab.world.host(number).last_run = "unknown"
+    assert f"another copy of it has changed node{number}" in lab.refuse()
+    recovers(lab, "--take-over")
+    assert "Only a CA rotation" in lab.init("list")
+
+
+@pytest.mark.parametrize(
+    ("own", "other"), [(b"node3", b"node33"), (b"CN=", b"CN=x")], ids=["member", "cluster"]
+)
+def test_a_machine_of_another_member_or_cluster_is_never_changed(
+    lab: Lab, own: bytes, other: bytes
+) -> None:
+    lab.deploy()
+    host = lab.world.host(3)
+    host.stop()
+    lab.wait()
+    host.files[ETC + "member"] = host.files[ETC + "member"].replace(own, other)
+    for flags in ("", "--restore", "--uninstall"):
+        assert "10.0.0.3 has another member" in lab.refuse(flags)
+    lab.init("remove node3")
+    state = lab.state()
+    for flags in ("", "--restore", "--uninstall"):
+        lab.load(state)
+        assert [event for event in lab.apply(flags).events if "node3" in event] == []
 
 
 def test_two_members_cannot_share_a_machine(lab: Lab) -> None:

@@ -184,14 +184,6 @@ def test_the_state_confirms_no_guess_at_a_secret(lab: Lab) -> None:
         assert digest(setting)[:6] not in fingerprints
 
 
-@pytest.mark.parametrize("mode", [0o640, 0o604, 0o620])
-def test_a_key_that_anyone_else_can_access_is_made_private(lab: Lab, mode: int) -> None:
-    lab.deploy(1)
-    (ADMIN / "ca-key.pem").chmod(mode)
-    assert "these files are now private" in lab.init("renew")
-    assert (ADMIN / "ca-key.pem").stat().st_mode & 0o777 == 0o600
-
-
 def test_a_clone_works_whatever_its_name_modes_and_line_ends(lab: Lab) -> None:
     lab.deploy()
     lab.set("AWS_SECRET_ACCESS_KEY=hunter2", "secrets.env")

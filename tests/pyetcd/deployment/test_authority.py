@@ -94,3 +94,10 @@ def test_issued_certificate_has_only_its_name_and_purpose_and_cannot_sign(name: 
     assert not issued.signs_lists
     assert issued.certificate.not_valid_after_utc == ca.expiry
     assert len({ca.key_pem, issued.key_pem, ca.issue(name, [CLIENT]).key_pem}) == 3
+
+
+def test_only_a_root_that_init_has_named_is_extended() -> None:
+    name, root = f"CN=pyetcd-{'0' * 16} peer CA", pair("CN=root", None)
+    for suffix, issuer in product(("", " 2"), (None, root)):
+        ca = pair(name + suffix, issuer)
+        assert (ca.extended().expiry > ca.expiry) == (not suffix and not issuer)

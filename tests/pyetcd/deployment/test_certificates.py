@@ -20,12 +20,14 @@ from tests.pyetcd.deployment.clusters import (
     append,
     change,
     connects,
+    contents,
     create,
     create_anew,
     init,
     reach,
     refusal,
     replace,
+    restore,
 )
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
@@ -51,7 +53,11 @@ def test_damaged_ca_is_reported_until_it_is_restored() -> None:
         ("ca-key.pem", (ADMIN / "peer-ca-key.pem").read_bytes(), "does not match"),
         ("ca-key.pem", key[:99], "not a valid private key"),
         ("ca.pem", bundle + bundle[:99], "not a valid certificate"),
-        ("ca.pem", bundle + key, "has a private key"),
+        *(
+            ("ca.pem", bundle + key.replace(b"PRIVATE", kind), "has a private key")
+            for kind in (b"PRIVATE", b"RSA PRIVATE", b"EC PRIVATE", b"ENCRYPTED PRIVATE")
+        ),
+        ("ca.pem", b"<<<<<<< a\n%s=======\n>>>>>>> b\n" % bundle, "has a merge conflict"),
         ("ca.pem", bundle.decode().encode("utf-16"), "UTF-16"),
     ):
         (ADMIN / name).write_bytes(content)
@@ -98,12 +104,15 @@ def test_intermediate_ca_issues_certificates_with_their_chain(has_root: bool) ->
         bundle = company.authority(name, f"{name}-root").rstrip() + root * has_root
         company.install(name, ADMIN / name, bundle)
     init("renew")
+    originals = contents(ADMIN)
     for folder in (ADMIN, APP, *(CLUSTER / name for name in HOSTS)):
         for path in folder.glob("*ca.pem"):
             assert path.read_text().count("BEGIN") == 1 + has_root
             if has_root:  # This is enough for others, since each certificate brings its issuer.
                 shutil.copy(f"{path.stem}-root.pem", path)
     assert all(reach(CLUSTER, CLUSTER, is_strict=has_root).values())
+    restore(contents(CLUSTER) | originals)
+    change(ClusterFolder.generate)
 
 
 def test_chain_has_each_issuer_once_and_no_other_ca() -> None:
@@ -177,6 +186,7 @@ def test_peer_port_that_would_accept_clients_is_pointed_out() -> None:
         company.install(name, ADMIN / name, company.authority(name, "root") + root)
     assert "a client can pose as a member" in init("renew")
     assert connects(NODE1 / "client", NODE1 / "peer", "10.0.0.1", "peer-ca.pem")
+    append(SHARED, "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME=db\n")
     append(ADMIN / "members/node1.env", "ETCD_PEER_CERT_ALLOWED_CN=node1,node2,node3\n")
     assert "a client can pose as a member" in init("renew")
     append(SHARED, "ETCD_PEER_CERT_ALLOWED_CN=node1,node2,node3\n")

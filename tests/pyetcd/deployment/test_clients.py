@@ -28,6 +28,8 @@ def test_removal_takes_exactly_one_name_off_both_lists(tmp_path: Path, separator
     for removed, (clients, proxies) in product(NAMES, [(text, ""), ("", text), (text, text)]):
         draft = draft_with(tmp_path, clients, proxies)
         (listed := ClientList(draft, tmp_path)).remove(removed)
+        listed.remove("unlisted")
+        assert "\n\n" not in draft.text(tmp_path / "clients.txt")
         users = {name: "" if proxies else name for name in NAMES if name != removed}
         assert listed.users == ClientList(draft, tmp_path).users == users
 
@@ -57,3 +59,9 @@ def test_edited_grant_that_may_cover_too_much_is_refused(tmp_path: Path, prefixe
     draft = draft_with(tmp_path, "app web", grants={"app": ["a/"], "web": prefixes})
     with pytest.raises(InitError, match=r"invalid prefix|is damaged"):
         ClientList(draft, tmp_path).set_grant("app", [])
+
+
+def test_missing_list_or_a_name_that_leads_to_another_folder_is_refused(tmp_path: Path) -> None:
+    for draft in (Draft(tmp_path), draft_with(tmp_path, "app", "gate ../admin")):
+        with pytest.raises(InitError, match=r"txt( is missing|: invalid name)"):
+            ClientList(draft, tmp_path)

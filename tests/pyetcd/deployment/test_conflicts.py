@@ -22,6 +22,7 @@ def resolve(monkeypatch: pytest.MonkeyPatch) -> Resolve:
         stages = {f":{number}": text.encode() for number, text in enumerate(texts, 1)}
         monkeypatch.setattr(conflicts.git, "versions", lambda _path, _stages: stages)
         content = f"<<<<<<< HEAD\n{ours}\n=======\n{theirs}\n>>>>>>> origin\n"
+        assert name in conflicts.RESOLVABLE
         return conflicts.resolve(Path(name), content.encode()).decode()
 
     return resolve
@@ -41,6 +42,7 @@ def merged(base: list[str] | None, ours: list[str], theirs: list[str]) -> list[s
             lambda users: json.dumps({user: ["prefix"] for user in users}),
             json.loads,
         ),
+        ("state.json", lambda fields: json.dumps({name: {"a": 1} for name in fields}), json.loads),
         (
             "state.json",
             lambda runs: json.dumps({"runs": runs}),

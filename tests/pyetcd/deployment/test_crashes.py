@@ -1,6 +1,8 @@
 """A command that is interrupted while it saves is completed by the next one."""
 
 from collections.abc import Callable, Sequence
+from contextlib import redirect_stderr, redirect_stdout
+from io import StringIO
 from itertools import count
 from pathlib import Path
 
@@ -79,6 +81,21 @@ def test_repeating_an_interrupted_command_completes_it(command: str, points: Seq
         saved = contents()
         assert change(ClusterFolder.generate) == ""
         assert contents() == saved
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "output"),
+    [
+        ("revoke node2", "revoke app", "Revoked 1 certificate of app"),
+        ("client web --prefix=/", "client web --prefix=/web/", "already exists"),
+    ],
+)
+def test_similar_command_is_not_mistaken_for_a_repetition(first, second, output) -> None:
+    create()
+    assert crashes(lambda: main(first.split()), 4)
+    with redirect_stdout(StringIO()) as printed, redirect_stderr(printed):
+        main(second.split())
+    assert output in printed.getvalue()
 
 
 def test_interrupted_end_of_a_rotation_is_completed_by_any_command() -> None:

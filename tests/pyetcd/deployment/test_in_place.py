@@ -11,7 +11,8 @@ import pytest
 from pyetcd.config import ConfigError, ShowAndExit
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.command import main as apply
-from pyetcd.deployment.in_place import prepare
+from pyetcd.deployment.in_place import is_running, prepare
+from raft import StorageConfig, lock_storage
 from tests.pyetcd.deployment.clusters import CLUSTER, append, contents, init, refusal, running
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
@@ -26,7 +27,7 @@ def variables_of(word: str) -> dict[str, str]:
 def test_all_paths_lead_into_the_folder() -> None:
     init("a=127.0.0.1", "--dir", "my cluster")
     folder = Path("my cluster/a").absolute()
-    variables: dict[str, str] = {}
+    variables = {"ETCD_DATA_DIR": "/inherited", "ETCD_TRUSTED_CA_FILE": "/inherited"}
     config = prepare("my cluster/a/", [], variables)
     assert config.data_dir == folder / "data/a.etcd"
     assert variables["ETCD_BACKUP_DIR"] == str(folder / "backups")
@@ -72,6 +73,11 @@ def test_member_of_another_machine_is_refused_until_it_has_moved_here() -> None:
     assert not (CLUSTER / "a/backups").exists()
     init("move", "a=127.0.0.1")
     assert variables_of("cluster/a")["ETCD_NAME"] == "a"
+    for second, error in (("https://192.0.2.1:2380", "not an address"), ("x", "invalid peer URL")):
+        line = f"ETCD_INITIAL_ADVERTISE_PEER_URLS=https://127.0.0.1:2380,{second}\n"
+        append(CLUSTER / "a/pyetcd.env", line)
+        with pytest.raises(ConfigError, match=error):
+            variables_of("cluster/a")
 
 
 def test_init_leaves_the_data_alone() -> None:
@@ -90,6 +96,16 @@ def test_member_keeps_its_certificates_until_it_has_stopped() -> None:
             assert "b is running; first look up its ID and remove it" in refusal("remove", "b")
             assert "Took c off the member lists" in init("remove", "c")
         assert "Took b off the member lists" in init("remove", "b")
+
+
+@pytest.mark.parametrize("used", ["first", "second"])
+def test_member_runs_if_any_of_its_data_directories_is_in_use(used: str) -> None:
+    storages = {name: StorageConfig(Path("a/data", name)) for name in ("first", "second")}
+    for storage in storages.values():
+        storage.wal_path.mkdir(parents=True)
+    with lock_storage(storages[used]):
+        assert is_running(Path("a"))
+    assert not is_running(Path("a"))
 
 
 def test_member_keeps_its_address_until_it_has_stopped() -> None:
@@ -145,6 +161,14 @@ def test_edit_in_the_administrators_folder_applies_at_the_next_start(file: str) 
     append(CLUSTER / "admin" / file, "nonsense\n")
     assert "ETCD_UI" not in variables_of("cluster/a")
     assert f"{file}, line" in str(prepare("cluster/a", [], {}).notes[-1])
+
+
+def test_secret_settings_that_a_clone_lacks_stay_in_effect() -> None:
+    init("a=127.0.0.1")
+    append(CLUSTER / "admin/secrets.env", "ETCD_PEER_CERT_ALLOWED_CN=a\n")
+    init("renew")
+    (CLUSTER / "admin/secrets.env").unlink()
+    assert variables_of("cluster/a")["ETCD_PEER_CERT_ALLOWED_CN"] == "a"
 
 
 def test_folder_runs_without_its_administrator_and_ignores_another_one() -> None:

@@ -172,3 +172,26 @@ def test_only_the_owner_can_read_what_is_written(folder: Folder) -> None:
     for path, content in folder.entries().items():
         is_executable = content is None or path.suffix == ".sh"
         assert path.stat().st_mode & 0o777 == (0o700 if is_executable else 0o600), path
+
+
+def test_recovery_flushes_every_directory_on_the_way_that_it_may_read(
+    folder: Folder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as killed:
+        killed.setattr(Path, "unlink", lambda *_, **__: None)
+        folder.commit()
+    flushed: list[Path] = []
+    monkeypatch.setattr(journal, "flush_directory", flushed.append)
+    monkeypatch.setattr("os.access", lambda path, _: path.is_relative_to(folder.root))
+    directories = {path for path, content in folder.entries().items() if content is None}
+    folder.recover()
+    assert {*flushed} == {folder.root, *directories}
+    journal.commit(folder.root, dict.fromkeys(folder.files()), {})
+    assert not (folder.root / "admin").exists()
+
+
+def test_damaged_journal_changes_nothing(folder: Folder) -> None:
+    folder.reset(before := folder.old | {folder.root / "admin/.journal": b"[["})
+    with pytest.raises(InitError, match="is damaged"):
+        folder.recover()
+    assert folder.files() == before

@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, replace
+from datetime import UTC, datetime, timedelta
 from itertools import product
 from pathlib import Path
 from random import Random
@@ -205,7 +206,7 @@ def test_damaged_line_is_never_skipped(tmp_path: Path, damage: tuple[str, str]) 
     history.origins[Record(HOLDERS[0], FILES[0], "1f", "", "")] = Origin(ISSUED, 1, set())
     history.revocations[HOLDERS[0]].add("2026-01-01T00:00:00+00:00")
     copy.write(tmp_path / LEDGER, "\n\n".join(history.lines()).replace(*damage).encode())
-    with pytest.raises(InitError, match="is damaged"):
+    with pytest.raises(InitError, match=r"line [13] is damaged"):
         Ledger(copy, tmp_path)
 
 
@@ -216,11 +217,11 @@ def test_what_a_merge_by_an_earlier_release_has_dropped_is_recovered_in_order(
     """A revocation covers the certificates of all commits that do not follow it."""
     old, new = (Record(HOLDERS[0], FILES[0], serial, "", "") for serial in "12")
     revoked = replace(old, revoked_at="2026-01-01T00:00:00+00:00")
-    monkeypatch.setattr("pyetcd.deployment.git.merges", lambda _: [[0, 1], [2, 3]])
+    monkeypatch.setattr("pyetcd.deployment.git.merges", lambda _: [[0, 1], [4, 2, 3]])
     states: dict[int, bytes] = {}
 
     def versions(path: Path, commits: list[int]) -> dict[int, bytes]:
-        return {commit: states[commit] for commit in commits if path.name == STATE}
+        return {commit: states[commit] for commit in {*commits} - {4} if path.name == STATE}
 
     monkeypatch.setattr("pyetcd.deployment.git.versions", versions)
     for revoking, issuing in product(range(4), repeat=2):
@@ -233,3 +234,30 @@ def test_what_a_merge_by_an_earlier_release_has_dropped_is_recovered_in_order(
         assert found == ({old: False, new: follows} if identity == "cluster" else {})
         history = History().load(copy.read(tmp_path / LEDGER), tmp_path)
         assert {record: bool(origin.after) for record, origin in history.origins.items()} == found
+
+
+def test_latest_certificate_is_current_however_the_copies_have_imported_it(tmp_path: Path) -> None:
+    places = [*product(HOLDERS, FILES)]
+    old, new = ([Record(*place, serial, "", "") for place in places] for serial in "12")
+    for order in (1, -1):
+        copies = [Copy(tmp_path), Copy(tmp_path)]
+        for copy, records in zip(copies, (old + new, new), strict=True):
+            copy.state.certificates += records
+            with copy.command():
+                pass
+        first, second = copies[::order]
+        first.pull(second)
+        with first.command() as ledger:
+            assert [[*ledger.current(*place)] for place in places] == [[2]] * 4
+        history = History().load(first.read(tmp_path / LEDGER), tmp_path)
+        assert [history.last_generation(*place) for place in places] == [2] * 4
+
+
+def test_gap_lasts_while_its_ca_is_trusted_and_a_certificate_may_be_valid(tmp_path: Path) -> None:
+    today, trusted = datetime.now(UTC).date(), [CAS[0].certificate]
+    for ca, ages in product(CAS, product((728, 732), repeat=2)):
+        copy, name = Copy(tmp_path), ca.certificate.subject.rfc4514_string()
+        lines = [json.dumps({"gap": name, "until": str(today - timedelta(age))}) for age in ages]
+        copy.write(tmp_path / LEDGER, "\n".join(lines).encode())
+        with copy.command() as ledger:
+            assert bool(ledger.gap(trusted)) == (ca is CAS[0] and 728 in ages)

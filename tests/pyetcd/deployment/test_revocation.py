@@ -298,12 +298,13 @@ def test_damaged_list_is_reported_and_deleting_it_lifts_no_revocation(path: Path
     assert 7 in read_entries((NODE1 / path.name).read_bytes())
 
 
-def test_member_that_reads_another_list_is_pointed_out() -> None:
+def test_each_member_that_reads_another_list_or_none_is_pointed_out() -> None:
     create()
     append(OVERRIDES, "ETCD_CLIENT_CRL_FILE=/etc/ours.crl\n")
+    append(OVERRIDES.with_stem("node3"), "ETCD_PEER_CRL_FILE=\n")
     assert "does not reject" not in init("renew")
     output = init("revoke", "app")
-    assert output.count("does not reject") == 1
+    assert output.count("does not reject") == 2
     assert f"set ETCD_CLIENT_CRL_FILE=/etc/pyetcd/crl.pem in {OVERRIDES}" in output
 
 

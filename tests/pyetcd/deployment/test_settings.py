@@ -80,3 +80,17 @@ def test_value_that_the_folder_wants_too_is_not_an_edit() -> None:
     wanted = settings.own_variables(machines[0]) | settings.shared_variables(machines, "t", "/mnt")
     for generated in (None, wanted | {settings.BACKUP_DIR: "/old"}):
         assert settings.edits(wanted, generated, wanted, "file") == {}
+
+
+@pytest.mark.parametrize(
+    "name", ["A_KEY", "a_token", "A_PASS", "CREDENTIALS", "ETCD_ROOT_PASSWORD"]
+)
+def test_secret_is_hidden_in_a_plan_but_the_name_of_its_file_is_not(name: str) -> None:
+    for variable, shown in ((name, "(secret) -> (secret)"), (f"{name}_FILE", "a -> b")):
+        found = settings.describe_change(variable, {variable: "a"}, {variable: "b"}, ())
+        assert found == f"{variable}: {shown}"
+
+
+@pytest.mark.parametrize("urls", ["http://a,https://b", "https://b,http://a"])
+def test_member_is_asked_over_tls_if_it_offers_that(urls: str) -> None:
+    assert settings.client_url({"ETCD_ADVERTISE_CLIENT_URLS": urls}) == "https://b"

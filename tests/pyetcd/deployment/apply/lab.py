@@ -143,6 +143,11 @@ class Lab:
         assert self.state() == before
         return output
 
+    def when(self, moment: str, action: Callable[[], object]) -> None:
+        """Act at a moment, such as "after stop node1", until `observer` is replaced."""
+        others = self.observer
+        self.observer = lambda seen: action() if seen == moment else others(seen)
+
     def wait(self, seconds: float = 5) -> None:
         for _ in range(int(seconds)):
             self.now += 1
@@ -284,7 +289,9 @@ class Lab:
 
 
 class _Remote:
-    def __init__(self, lab: Lab, machine: Machine, run_id: str, *_: object) -> None:
+    def __init__(
+        self, lab: Lab, machine: Machine, run_id: str, _say: object, _seconds: float
+    ) -> None:
         self._lab, self.machine, self._run_id = lab, machine, run_id
         self._host = lab.world.hosts[str(machine.host)]
         self._holds = False
@@ -328,6 +335,7 @@ class _Remote:
             raise StepFailed("the program rejects the settings") from None
 
     def _run(self, step: str, arguments: tuple[str, ...], upload: Any, download: Any) -> None:
+        assert all(isinstance(argument, str) for argument in arguments)
         name, host = self.machine.name, self._host
         mode = arguments[:1] if step in ("activate", "revert") else ()
         with self._lab.event(event := " ".join((step, *mode, name))):
@@ -419,8 +427,8 @@ class _Cluster:
         return not self._lab.world.has_authentication
 
     def certificate(self, url: str) -> bytes:
-        for _, process in self._lab.world.running():
-            if process.client_url == url:
+        for host, process in self._lab.world.running():
+            if process.client_url == url and host.shows_certificate:
                 certificates = authority.parse_certificates(process.loaded[ETC + "server.pem"])
                 return certificates[0].public_bytes(Encoding.DER)
         return b""

@@ -133,6 +133,7 @@ class Host:
     starts: int = 0
     is_enabled: bool = False
     reloads: bool = True
+    shows_certificate: bool = True
     has_ssh: bool = True
     # Whether the client port responds
     is_visible: bool = True

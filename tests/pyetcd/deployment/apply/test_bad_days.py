@@ -171,6 +171,18 @@ def test_a_full_disk_keeps_a_revocation_only_from_its_own_member(
     assert output.count("still accepts") == len(numbers)
 
 
+def test_both_lists_reach_the_machines_after_one_that_cannot_store_them(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("add node4=10.0.0.4")
+    lab.init("remove node4")
+    lab.world.host(1).failing_steps = ("revoke",)
+    result = lab.fail()
+    assert "cannot change node1" in result.output
+    revoked = [event for event in result.events if event.startswith("revoke")]
+    assert revoked == ["revoke node1", "revoke node2", "revoke node3"]
+    assert lab.arguments["revoke node3"][::2] == ("crl.pem", "peer-crl.pem")
+
+
 @pytest.mark.parametrize(
     "fault", ["systemd hangs", "/var is full", "member keeps crashing", "settings are damaged"]
 )
@@ -197,7 +209,8 @@ def test_a_revocation_does_not_depend_on_the_rest_of_the_plan(lab: Lab, obstacle
     if obstacle == "quorum":
         lab.power_off(3)
         assert "Only the revocation lists of node1" in lab.refuse("--dry-run")
-    lab.fail(source("strict" if obstacle == "program" else "1.5"))
+    events = lab.fail(source("strict" if obstacle == "program" else "1.5")).events
+    assert events.index("claim node1") < events.index("revoke node1")
     assert (admitting(lab, lost), having(lab, TINY_QUOTA)) == ([], [])
 
 
@@ -253,7 +266,8 @@ def test_tasks_that_need_every_machine_stop_at_a_faulty_one(
     lab.init("rotate")
     lab.apply()
     lab.world.host(3).failing_steps = (step,)
-    assert "cannot change node3" in lab.fail(flags).output
+    output = lab.refuse(flags) if step == "status" else lab.fail(flags).output
+    assert "cannot change node3" in output
     assert ((ADMIN / "next-ca.pem").exists(), len(lab.world.quorum())) == (True, 3)
 
 
@@ -290,6 +304,11 @@ def test_a_running_member_that_refuses_connections_is_behind_a_firewall(lab: Lab
     lab.apply()
     lab.init("add node4=10.0.0.4")
     assert "node4 cannot reach node1" in lab.refuse(unless="--ignore-health")
+    # A member that only changes its address is already installed.
+    lab.deploy()
+    lab.world.hosts["10.0.0.4"], lab.world.blocked["10.0.0.4"] = lab.world.host(2), "No route"
+    lab.init("move node2=10.0.0.4")
+    assert "node1 cannot reach node2" in lab.fail().output
 
 
 def test_a_change_of_the_membership_restarts_no_other_member(lab: Lab) -> None:

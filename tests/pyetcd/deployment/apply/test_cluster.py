@@ -6,7 +6,6 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from ipaddress import ip_address
 from itertools import permutations, product
 from pathlib import Path
 from threading import Thread
@@ -21,7 +20,7 @@ from pyetcd.deployment.apply.health import Health, Issue
 from pyetcd.deployment.apply.remote import Relay
 from pyetcd.deployment.apply.tunnel import Routes
 from pyetcd.deployment.authority import SERVER, KeyPair
-from pyetcd.deployment.machines import Machine
+from pyetcd.deployment.machines import Machine, parse_host
 from pyetcd.testing import Server
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
@@ -167,25 +166,28 @@ def test_a_machine_that_cannot_connect_to_its_own_member_is_bypassed(url: str, r
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.2"])
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 def test_a_member_is_believed_only_if_the_folders_current_ca_vouches_for_its_address(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, read: Read, host: str
 ) -> None:
     ca, other = KeyPair.new_authority("ca"), KeyPair.new_authority("other")
-    pair, bundle = ca.issue("a", [SERVER], [ip_address(host)]), {}
+    pair, bundle = ca.issue("a", [SERVER], [parse_host(host)]), {}
     (tmp_path / "member.pem").write_bytes(pair.certificate_pem + pair.key_pem)
     (tmp_path / "system.pem").write_bytes(ca.certificate_pem)
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "system.pem"))
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / "member.pem")
+    tls.load_verify_locations(cadata=read("client.pem").decode())
+    tls.verify_mode = ssl.CERT_REQUIRED
     with ThreadingHTTPServer(("127.0.0.1", 0), LaggingMember) as server:
         server.socket = tls.wrap_socket(server.socket, server_side=True)
         Thread(target=server.serve_forever, args=(0.01,)).start()
-        urls = [f"https://127.0.0.1:{server.server_port}"]
+        urls = [f"https://{name}:{server.server_port}" for name in ("127.0.0.1", "localhost")]
         try:
             cluster = Cluster(lambda name: bundle.get(name) or read(name), urls)
             for trusted in (ca, other, ca):
                 bundle["ca.pem"] = trusted.certificate_pem
-                assert bool(cluster.view().probes) == (trusted is ca and host == "127.0.0.1")
+                believed = [probe.url for probe in cluster.view().probes]
+                assert believed == [url for url in urls if trusted is ca and host in url]
         finally:
             server.shutdown()

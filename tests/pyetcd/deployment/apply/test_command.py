@@ -86,6 +86,19 @@ def test_nothing_is_written_anywhere_without_consent(
         assert (lab.state(), {*Path().rglob("*")}) == (before, paths)
 
 
+def test_a_removal_that_only_the_regained_quorum_reveals_needs_consent_too(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lab.deploy()
+    lab.init("remove node3")
+    for number in (1, 2):
+        lab.world.host(number).stop()
+    lab.wait()
+    monkeypatch.setattr("sys.stdin", Terminal("y\nn\n"))
+    assert "cancelled" in lab.run().output
+    assert len(lab.world.quorum()) == 3
+
+
 def test_old_cas_are_dropped_after_one_question_even_if_nothing_else_remains(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -103,7 +116,10 @@ def test_old_cas_are_dropped_after_one_question_even_if_nothing_else_remains(
     output = lab.run("--finish-rotation").output
     assert "[y/N] \nDropping the old CAs" in output
     assert output.count("[y/N]") == 1
+    assert "Clients trust the old CA too" in output
+    lab.init("renew")
     assert "The folder has no old CAs left" in lab.apply("--finish-rotation").output
+    lab.check_converged()
 
 
 def test_a_dry_run_fails_if_it_cannot_see_every_machine(lab: Lab) -> None:
@@ -178,7 +194,7 @@ def test_bad_input_is_rejected_before_any_machine_is_contacted(lab: Lab) -> None
         ("shared.env", "ETCD_ADVERTISE_CLIENT_URLS=https://lb:2379", "for another member too"),
         ("members/node1.env", "no assignment", "line 1: expected NAME=VALUE"),
         ("program/notes.txt", "no archive", "cannot find pyetcd in"),
-        ("../node1/install.sh", "exit", "install.sh has been edited"),
+        ("../node2/install.sh", "exit", "install.sh has been edited"),
     ],
 )
 def test_a_bad_folder_is_rejected_before_any_machine_is_contacted(

@@ -1,5 +1,6 @@
 """Which member's data a planned move continues from."""
 
+import tarfile
 from contextlib import nullcontext
 from io import BytesIO
 from itertools import permutations, product
@@ -58,6 +59,11 @@ def test_later_write_of_any_member_through_either_api_stops_the_move(
 ) -> None:
     archive, names = BytesIO(), ["member/snap/1", "member/wal/2"]
     pack({f"./m1.etcd/{name}": b"damaged" for name in names}, archive)
+    archive.seek(0)
+    with tarfile.open(fileobj=archive, mode="a") as entries:
+        link = tarfile.TarInfo("./m1.etcd/member/wal/link")
+        link.type, link.linkname = tarfile.SYMTYPE, "2"
+        entries.addfile(link)
     with pytest.raises(StepFailed, match="unreadable"):
         require_last_write([], archive, "m1", tmp_path)
     assert sorted(files_in(tmp_path / "restored")) == names

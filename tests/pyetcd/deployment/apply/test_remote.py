@@ -63,7 +63,7 @@ def test_a_download_is_kept_apart_from_the_login_and_the_messages(
     connect: Connect, capsys: pytest.CaptureFixture[str]
 ) -> None:
     archive = BytesIO()
-    remote = connect(f"echo Welcome; {report('begin')}echo data; echo a warning >&2")
+    remote = connect(f"echo Welcome; {report('begin')}echo data; echo a \x1bwarning >&2")
     remote.run("restore", download=archive)
     assert (archive.getvalue(), capsys.readouterr().out) == (b"data\n", "  a: a warning\n")
 

@@ -4,10 +4,12 @@ import re
 import tarfile
 from io import BytesIO
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from pyetcd.backup.move import LogEnd
+from pyetcd.deployment import InitError
 from pyetcd.deployment.apply import move
 from pyetcd.server.branches.revision_floor import Revisions
 from pyetcd.server.cluster.membership import Member
@@ -73,6 +75,7 @@ def test_every_machine_supplies_its_own_backups_and_keeps_its_own_directories(la
     lab.deploy(5)
     lab.init("remove node4")
     lab.init("remove node5")
+    lab.init("revoke node2")
     lab.set("ETCD_DATA_DIR=data\nETCD_WAL_DIR=wal\nETCD_BACKUP_DIR=./old", "members/node2.env")
     lab.set("ETCD_DATA_DIR=\nETCD_BACKUP_DIR=\nETCD_IF_BACKUPS_EXIST=", "members/node3.env")
     lab.world.host(5).process = None  # It would start again after a reboot.
@@ -155,3 +158,38 @@ def test_no_data_is_replaced_unless_every_machine_stops_and_sends_its_backups(
     lab.init("remove node3")
     lab.world.host(number).failing_steps = (step,)
     assert "restore node1" not in lab.fail("--restore").events
+
+
+@pytest.mark.parametrize("running", [(), (2,), (3,)], ids=["none", "staying", "leaving"])
+def test_the_backup_is_tested_first_if_any_member_is_running(lab: Lab, running) -> None:
+    lab.deploy()
+    lab.init("remove node3")
+    lab.set("ETCD_BACKUP_DIR=\nETCD_IF_BACKUPS_EXIST=", "members/node1.env")
+    for number in {1, 2, 3} - {*running}:
+        lab.world.host(number).stop()
+    lab.wait()
+    events = lab.apply("--restore").events
+    assert ("try_restore node1" in events[: events.index("stop node1")]) == bool(running)
+
+
+def test_the_plan_names_every_machine_that_changes_and_needs_all_listed_ones(lab: Lab) -> None:
+    lab.deploy()
+    for change in ("remove node1", "move node3=10.0.0.4"):
+        lab.init(change)
+    lab.power_off(1, 2)
+    assert "cannot reach node2" in lab.refuse("--restore")
+    lab.power_on(2)
+    lab.world.blocked["10.0.0.4"] = "No route to host"
+    assert "node2 cannot reach node3" in lab.refuse("--restore", unless="--ignore-health")
+    output = lab.apply("--restore --ignore-health --dry-run").output
+    steps = re.findall(r"(\d)\): .*(replace the data|uninstall)", output)
+    assert steps == [("2", "replace the data"), ("4", "replace the data"), ("3", "uninstall")]
+
+
+@pytest.mark.parametrize("error", [InitError, OSError, tarfile.TarError])
+def test_a_move_that_fails_on_this_machine_starts_the_old_cluster_again(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
+) -> None:
+    lab.deploy(1)
+    monkeypatch.setattr(move, "read_log_end", Mock(side_effect=error))
+    assert lab.fail(f"--restore {MOVE}").events[-1] == "start node1"

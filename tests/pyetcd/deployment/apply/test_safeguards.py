@@ -4,7 +4,6 @@ The tasks in test_interruptions.py show that none of them hinders an ordinary ru
 """
 
 import shutil
-from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -46,10 +45,6 @@ def recovers(lab: Lab, flags: str = "") -> list[str]:
     events = lab.apply(flags).events
     lab.check_converged()
     return events
-
-
-def when(lab: Lab, moment: str, action: Callable[[], object]) -> None:
-    lab.observer = lambda seen: action() if seen == moment else None
 
 
 def fail_step() -> None:
@@ -152,13 +147,14 @@ def test_a_member_returns_to_its_old_machine_if_the_cluster_rejects_the_new_addr
     assert lab.world.is_ready(lab.world.host(2))
 
 
+@pytest.mark.parametrize("keeps_id", [False, True])
 def test_a_member_that_comes_up_in_another_cluster_is_reverted(
-    lab: Lab, monkeypatch: pytest.MonkeyPatch
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, keeps_id: bool
 ) -> None:
     def as_stranger(world: World, *arguments: Any) -> View:
         found = view(world, *arguments)
         probes = [
-            probe._replace(cluster_id=0)
+            probe._replace(cluster_id=0, member_id=probe.member_id * keeps_id)
             if world.hosts[probe.url[8:-5]].process.has(SETTING)
             else probe
             for probe in found.probes
@@ -167,10 +163,11 @@ def test_a_member_that_comes_up_in_another_cluster_is_reverted(
 
     lab.deploy()
     lab.set(SETTING)
-    view = World.view
+    view, began = World.view, lab.now
     monkeypatch.setattr(World, "view", as_stranger)
     assert "node2 has come up in a different cluster" in lab.fail(overrides_except()).output
     assert not lab.world.host(2).process.has(SETTING)
+    assert lab.now - began < 60
 
 
 def test_a_failure_of_the_first_start_shows_the_journal(lab: Lab) -> None:
@@ -183,7 +180,7 @@ def test_a_member_that_was_not_restarted_is_reported(lab: Lab) -> None:
     lab.deploy()
     lab.set(SETTING)
     host = lab.world.host(2)
-    when(lab, "after confirm node2", lambda: setattr(host, "outdated_process", str(host.starts)))
+    lab.when("after confirm node2", lambda: setattr(host, "outdated_process", str(host.starts)))
     assert "node2 has not been restarted" in lab.fail().output
     lab.observer = lambda _: None
     assert restarted(recovers(lab)) == ["node2"]
@@ -196,7 +193,7 @@ def test_the_leader_is_last_even_if_it_changes_during_the_run(lab: Lab) -> None:
     lab.deploy(5)
     lab.set(SETTING)
     successor = lab.world.host(3).own_data.member_id
-    when(lab, "after confirm node2", lambda: setattr(lab.world, "leader", successor))
+    lab.when("after confirm node2", lambda: setattr(lab.world, "leader", successor))
     assert restarted(recovers(lab)) == ["node2", "node4", "node5", "node1", "node3"]
 
 
@@ -234,7 +231,7 @@ def test_a_fault_during_the_run_stops_the_restarts(lab: Lab, fault: str) -> None
         if fault == "crash":
             lab.world.host(2).stop()
 
-    when(lab, "after confirm node2", fail)
+    lab.when("after confirm node2", fail)
     result = lab.fail(OTHER_OVERRIDES)
     assert "node3 is left running, because the quorum needs it" in result.output
     assert restarted(result.events) == ["node2"]
@@ -252,23 +249,26 @@ def test_the_restarts_stop_once_a_quorum_of_the_others_is_not_visible(
 
     lab.deploy()
     lab.set(SETTING)
-    when(lab, "after confirm node2", block)
+    lab.when("after confirm node2", block)
     result = lab.fail()
     assert "node3 is left running, because the quorum needs it" in result.output
     assert restarted(result.events) == ["node2"]
 
 
-def test_a_member_is_not_moved_once_the_quorum_needs_it(lab: Lab) -> None:
+@pytest.mark.parametrize("keeps_machine", [False, True])
+def test_a_member_is_not_moved_once_the_quorum_needs_it(lab: Lab, keeps_machine: bool) -> None:
     lab.deploy()
+    if keeps_machine:
+        lab.world.hosts["10.0.0.4"] = lab.world.host(2)
     lab.init("move node2=10.0.0.4")
-    when(lab, "after confirm node1", lab.world.host(3).stop)
+    lab.when("after confirm node1", lab.world.host(3).stop)
     assert "node2 is left running, because the quorum needs it" in lab.fail(OTHER_OVERRIDES).output
 
 
 def test_a_member_is_not_removed_if_the_rest_would_have_no_quorum(lab: Lab) -> None:
     lab.deploy()
     lab.init("remove node3")
-    when(lab, "after confirm node1", lab.world.host(2).stop)
+    lab.when("after confirm node1", lab.world.host(2).stop)
     assert (
         "cannot remove node3: too few of the other members are up"
         in lab.fail(overrides_except()).output
@@ -333,6 +333,17 @@ def test_a_machine_changes_its_member_only_after_the_old_one_is_removed(lab: Lab
     recovers(lab)
 
 
+def test_a_machine_that_several_former_members_were_assigned_to_is_uninstalled(lab: Lab) -> None:
+    lab.deploy()
+    for change in ("remove node3", "add a=10.0.0.4", "add b=10.0.0.3", "remove a", "remove b"):
+        lab.init(change)
+    host = lab.world.host(3)
+    host.has_systemd = False
+    lab.when("after claim node1", lambda: setattr(host, "has_systemd", True))
+    assert not any(event.startswith("uninstall") for event in lab.fail().events)
+    recovers(lab)
+
+
 def test_a_member_moves_only_if_its_old_process_can_be_stopped(lab: Lab) -> None:
     lab.deploy()
     lab.init("move node2=10.0.0.4")
@@ -348,7 +359,7 @@ def test_a_member_is_not_uninstalled_through_its_previous_address(lab: Lab) -> N
     lab.deploy()
     host = lab.world.hosts["10.0.0.4"] = lab.world.host(2)
     lab.init("move node2=10.0.0.4")
-    when(lab, "after confirm node2", interrupt)
+    lab.when("after confirm node2", interrupt)
     lab.run("--yes")
     lab.observer = lambda _: None
     lab.world.hosts["10.0.0.4"] = Host(has_ssh=False)
@@ -393,7 +404,7 @@ def test_a_joint_start_waits_for_every_changed_member_even_if_it_was_running(
     lab.wait()
     lab.init("renew")
     host = lab.world.host(silent)
-    when(lab, "after prepare node1", lambda: setattr(host, "is_visible", False))
+    lab.when("after prepare node1", lambda: setattr(host, "is_visible", False))
     result = lab.fail("--timeout 20s")
     assert f"activate none node{running}" in result.events
     assert f"node{silent} has not come up" in result.output
@@ -411,9 +422,12 @@ def test_members_that_all_hang_are_restarted_together(lab: Lab) -> None:
     assert restarted(recovers(lab)) == ["node1", "node2", "node3"]
 
 
-def test_an_election_is_not_mistaken_for_an_outage(lab: Lab) -> None:
+@pytest.mark.parametrize("is_degraded", [False, True])
+def test_an_election_is_not_mistaken_for_an_outage(lab: Lab, is_degraded: bool) -> None:
     lab.deploy()
     lab.set(SETTING)
+    if is_degraded:
+        lab.world.host(2).stop()
     for _, process in lab.world.running():
         process.connected_seconds = 0
     result = lab.apply()
@@ -429,7 +443,7 @@ def test_a_failure_is_reverted_if_the_quorum_returns_during_the_run(lab: Lab, se
     lab.wait()
     lab.set(setting, "members/node2.env")
     lab.set(SETTING)
-    when(lab, "after activate restart node3", lab.wait)
+    lab.when("after activate restart node3", lab.wait)
     result = lab.fail("--timeout 20s")
     assert "the journal of node2" in result.output
     assert "The change on node2 was reverted" in result.output
@@ -448,7 +462,7 @@ def test_a_failed_installation_is_reverted_without_a_quorum(lab: Lab) -> None:
         lab.world.host(number).stop()
     lab.wait()
     lab.set(SETTING)
-    when(lab, "after activate restart node2", fail)
+    lab.when("after activate restart node2", fail)
     assert "the journal of node2" in lab.fail().output
     assert not lab.world.host(2).process.has(SETTING)
 
@@ -485,7 +499,7 @@ def test_a_joint_start_goes_on_without_a_machine_that_cannot_be_changed(lab: Lab
     for number in (1, 2, 3):
         lab.world.host(number).stop()
     lab.set(SETTING)
-    when(lab, "before activate restart node1", fail_step)
+    lab.when("before activate restart node1", fail_step)
     assert "the folder was applied only to the other machines" in lab.fail().output
 
 
@@ -494,7 +508,7 @@ def test_a_member_that_the_regained_quorum_needs_still_gets_new_certificates(lab
     lab.world.host(2).stop()
     lab.power_off(3)
     lab.init("renew")
-    when(lab, "after activate restart node2", lab.wait)
+    lab.when("after activate restart node2", lab.wait)
     assert "confirm node1" in lab.fail().events
 
 
@@ -536,6 +550,19 @@ def test_a_cluster_that_has_lost_its_data_is_not_started_empty(lab: Lab) -> None
     recovers(lab, "--restore copy")
 
 
+@pytest.mark.parametrize("end", ["interruption", "outage"])
+def test_a_cluster_that_any_run_has_seen_serving_is_not_started_empty(lab: Lab, end: str) -> None:
+    lab.init(members(1))
+    lab.when("after confirm node1", interrupt)
+    lab.run(f"--yes {source('1.5')}")
+    lab.init("renew")
+    if end == "outage":
+        lab.when("after confirm node1", lab.world.host(1).stop)
+    lab.run("--yes --timeout 9s")
+    lab.erase(1)
+    assert "pass --restore" in lab.refuse()
+
+
 def test_data_is_found_in_a_directory_that_was_chosen_on_the_machine(lab: Lab) -> None:
     lab.deploy(1)
     host = lab.world.host(1)
@@ -551,7 +578,7 @@ def test_a_member_is_not_restarted_once_it_has_helped_to_regain_the_quorum(lab: 
     lab.world.host(2).stop()
     lab.wait()
     lab.set(SETTING)
-    when(lab, "after activate restart node2", lab.wait)
+    lab.when("after activate restart node2", lab.wait)
     assert "node1 is left running, because the quorum needs it" in lab.fail(OTHER_OVERRIDES).output
     lab.power_on(3)
     recovers(lab)
@@ -578,7 +605,7 @@ def test_a_restore_that_fails_late_starts_the_members_that_were_in_use(lab: Lab)
     lab.world.host(1).process = None
     lab.world.host(2).is_enabled = False
     lab.world.host(3).stop()
-    when(lab, "before restore node1", fail_step)
+    lab.when("before restore node1", fail_step)
     result = lab.fail("--restore")
     assert "this run has not changed any data" in result.output
     assert result.events[-3:] == ["send_backups node3", "start node1", "start node2"]
@@ -602,7 +629,7 @@ def test_a_restore_makes_other_copies_of_the_folder_outdated(lab: Lab) -> None:
 
 def test_a_restore_is_not_repeated_once_its_members_may_have_accepted_writes(lab: Lab) -> None:
     lab.deploy(1)
-    when(lab, "after start node1", interrupt)
+    lab.when("after start node1", interrupt)
     assert lab.run("--yes --restore").status == 130
     lab.observer = lambda _: None
     recovers(lab)
@@ -631,14 +658,14 @@ def test_a_member_is_never_left_to_force_a_new_cluster(lab: Lab) -> None:
 
 def test_only_a_restore_continues_an_interrupted_restore(lab: Lab) -> None:
     lab.deploy()
-    when(lab, "after place node1", lambda: lab.power_off(2))
+    lab.when("after place node1", lambda: lab.power_off(2))
     lab.fail("--restore")
     lab.observer = lambda _: None
     lab.power_on(2)
     assert "a restore was interrupted" in lab.refuse()
     # A failed attempt does not even start a member again that someone has started by hand.
     lab.world.host(3).start()
-    when(lab, "before restore node1", fail_step)
+    lab.when("before restore node1", fail_step)
     assert "start node3" not in lab.fail("--restore").events
     lab.observer = lambda _: None
     recovers(lab, "--restore")
@@ -649,6 +676,10 @@ def test_a_restore_requires_that_every_old_member_can_be_stopped(lab: Lab) -> No
     lab.init("move node3=10.0.0.4")
     lab.world.host(3).has_ssh = False
     assert "would keep serving the old data" in lab.refuse("--restore")
+    for number in (1, 2):
+        lab.world.host(number).stop()
+        lab.wait()
+        assert "would keep serving the old data" in lab.refuse("--restore")
     lab.world.host(3).has_ssh = True
     recovers(lab, "--restore")
 
@@ -726,7 +757,7 @@ def test_a_connection_that_is_lost_during_a_restart_stops_the_run(lab: Lab, mome
     lab.deploy()
     lab.set(SETTING)
     host = lab.world.host(2)
-    when(lab, f"{moment} activate restart node2", lambda: setattr(host, "has_ssh", False))
+    lab.when(f"{moment} activate restart node2", lambda: setattr(host, "has_ssh", False))
     assert "The change could not be reverted" in lab.fail().output
     lab.observer, host.has_ssh = lambda _: None, True
     recovers(lab)
@@ -766,12 +797,15 @@ def test_some_tasks_need_every_machine(lab: Lab, flags: str) -> None:
 # --------------------------------------------------------------------------------- certificates
 
 
-def test_certificates_that_a_member_does_not_load_are_reverted_without_a_restart(lab: Lab) -> None:
+@pytest.mark.parametrize("fault", ["reloads", "shows_certificate"])
+def test_certificates_that_a_member_is_not_seen_to_load_are_reverted_without_a_restart(
+    lab: Lab, fault: str
+) -> None:
     lab.deploy(1)
     lab.init("renew")
-    lab.world.host(1).reloads = False
-    assert lab.fail("--timeout 9s").events[-1] == "revert none node1"
-    lab.world.host(1).reloads = True
+    setattr(lab.world.host(1), fault, False)
+    assert lab.fail(f"--timeout 9s {overrides_except()}").events[-1] == "revert none node1"
+    setattr(lab.world.host(1), fault, True)
     recovers(lab)
 
 
@@ -797,8 +831,9 @@ def test_a_rotation_is_finished_only_once_every_machine_trusts_the_new_cas(lab: 
     lab.world.host(3).has_ssh = True
     assert "the machines do not match the folder yet" in lab.refuse("--finish-rotation")
     assert "pyetcd apply --finish-rotation" in lab.apply().output
-    when(lab, "after confirm node2", lambda: setattr(lab.world.host(3), "has_ssh", False))
+    lab.when("after confirm node2", lambda: setattr(lab.world.host(3), "has_ssh", False))
     lab.fail("--finish-rotation")
+    assert "the old CAs cannot be dropped" in lab.refuse("--finish-rotation")
     lab.observer, lab.world.host(3).has_ssh = lambda _: None, True
     assert "pyetcd apply --finish-rotation" in lab.apply().output
     assert "--finish-rotation" not in lab.apply("--finish-rotation").output
@@ -888,7 +923,7 @@ def test_another_installation_is_neither_adopted_nor_replaced(lab: Lab, path: st
 
 def test_a_running_service_without_its_files_is_not_replaced(lab: Lab) -> None:
     lab.deploy(1)
-    lab.world.host(1).files = {}
+    lab.world.host(1).files, lab.world.host(1).process.is_active = {}, False
     assert "another installation of pyetcd (a running service)" in lab.refuse()
 
 
@@ -901,7 +936,7 @@ def test_an_edit_of_the_folder_during_the_run_is_neither_lost_nor_overlooked(
     lab.set(SETTING)
     with monkeypatch.context() as patch:
         patch.setattr(command, "_confirm", lambda *_: lab.observer("at the prompt"))
-        when(lab, moment, lambda: lab.set("ETCD_MAX_WALS=7", file))
+        lab.when(moment, lambda: lab.set("ETCD_MAX_WALS=7", file))
         result = lab.fail()
     assert "was edited while this command was running" in result.output
     assert moment != "at the prompt" or not result.events
@@ -928,7 +963,7 @@ def test_an_invalid_member_list_is_reported_with_its_machine(lab: Lab) -> None:
 def test_an_edit_during_the_run_is_neither_lost_nor_overlooked(lab: Lab, moment: str) -> None:
     lab.deploy()
     lab.set(SETTING)
-    when(lab, moment, lambda: lab.edit(2, "ETCD_MAX_WALS=7"))
+    lab.when(moment, lambda: lab.edit(2, "ETCD_MAX_WALS=7"))
     assert "edited" in lab.fail().output
     lab.observer = lambda _: None
     recovers(lab)
@@ -936,11 +971,20 @@ def test_an_edit_during_the_run_is_neither_lost_nor_overlooked(lab: Lab, moment:
     assert not lab.world.host(1).process.has("ETCD_MAX_WALS=7")
 
 
+def test_a_member_is_restarted_for_an_edit_that_an_interrupted_run_has_adopted(lab: Lab) -> None:
+    lab.deploy()
+    lab.edit(2, SETTING)
+    lab.when("after claim node3", interrupt)
+    lab.run("--yes")
+    lab.observer = lambda _: None
+    assert restarted(recovers(lab)) == ["node2"]
+
+
 def test_a_key_that_is_replaced_on_a_machine_during_the_run_is_reported(lab: Lab) -> None:
     lab.deploy(1)
     lab.init("renew")
     host = lab.world.host(1)
-    when(lab, "after confirm node1", lambda: host.files.update({ETC + "peer-key.pem": b"another"}))
+    lab.when("after confirm node1", lambda: host.files.update({ETC + "peer-key.pem": b"another"}))
     assert "node1 does not match the folder" in lab.fail().output
 
 

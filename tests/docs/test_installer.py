@@ -383,6 +383,19 @@ def test_each_step_stops_the_member_only_if_it_is_meant_to(
         assert f"{'enabled' if after.is_enabled else 'disabled'}, {process}" == expected, step
 
 
+def test_confirmation_keeps_the_current_and_the_previous_program(
+    installer: Installer, remote: Remote
+) -> None:
+    releases = "/opt/pyetcd-releases"
+    installer.run(f"mkdir {releases} /etc/pyetcd; cd {releases}; mkdir a b c")
+    installer.run(f"ln -s {releases}/c /opt/pyetcd")
+    for previous, kept in (("c", ["a", "b", "c"]), ("b", ["b", "c"])):
+        record = f"echo {releases}/{previous} > previous-program"
+        installer.run(f"cd /etc/pyetcd; touch previous.tar; {record}")
+        remote.run("confirm")
+        assert installer.run(f"ls {releases}").split() == kept
+
+
 @pytest.mark.parametrize("wal_dir", ["", "/var/data/own wal"])
 def test_restored_data_replaces_all_earlier_data_and_deletes_none(
     installer: Installer, remote: Remote, wal_dir: str

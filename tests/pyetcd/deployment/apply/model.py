@@ -31,6 +31,8 @@ ADMIN = Path("cluster/admin")
 CRASHING, HANGING = "ETCD_MAX_WALS=13", "ETCD_MAX_WALS=14"
 # Valid settings with which a member rejects writes, or cannot save its backups
 TINY_QUOTA, BAD_BACKUPS = "ETCD_QUOTA_BACKEND_BYTES=20MiB", "ETCD_BACKUP_DIR=/mnt/missing"
+# A valid setting with which a member raises an alarm
+ALARMING = "ETCD_MAX_WALS=15"
 # The time that a member needs to start, and to catch up
 START_SECONDS, CATCH_UP_SECONDS = 1, 2
 
@@ -393,6 +395,8 @@ class World:
             name = process.variables["ETCD_NAME"]
             if process.has(TINY_QUOTA):
                 issues.append(Issue("warning", "quota", "The data uses 130% of the quota.", name))
+            if process.has(ALARMING):
+                issues.append(Issue("critical", "alarm", "The alarm CORRUPT is active.", name))
             if process.has(BAD_BACKUPS):
                 issues.append(Issue("warning", "backup", f"{name} has saved no backup.", name))
         status = "critical" if not up else "warning" if issues else "healthy"

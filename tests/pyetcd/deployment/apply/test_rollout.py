@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from tests.pyetcd.deployment.apply.lab import Lab
-from tests.pyetcd.deployment.apply.model import CRASHING, ETC, HANGING, TINY_QUOTA
+from tests.pyetcd.deployment.apply.model import ALARMING, CRASHING, ETC, HANGING, TINY_QUOTA
 
 pytestmark = pytest.mark.slow
 
@@ -20,7 +20,7 @@ def stop(lab: Lab, *numbers: int) -> None:
     lab.wait()
 
 
-@pytest.mark.parametrize("setting", [CRASHING, TINY_QUOTA])
+@pytest.mark.parametrize("setting", [CRASHING, TINY_QUOTA, ALARMING])
 @pytest.mark.parametrize(("was_up", "returns"), PAIRS)
 def test_a_failed_change_reaches_other_members_only_if_this_one_never_ran(
     lab: Lab, setting: str, was_up: bool, returns: bool
@@ -96,6 +96,16 @@ def test_a_regained_quorum_holds_back_only_a_restart(
     result = lab.fail(f"--timeout 9s {flags}")
     assert "node2 has not come up" in result.output
     assert ("activate restart node5" in result.events) == (not is_running or bool(flags))
+
+
+def test_a_member_without_ssh_counts_towards_a_regained_quorum(lab: Lab) -> None:
+    lab.deploy()
+    stop(lab, 2)
+    lab.power_off(3)
+    lab.set(SETTING)
+    lab.when("after prepare node2", lab.world.host(3).start)
+    lab.when("after activate restart node2", lab.wait)
+    assert "confirm node1" in lab.fail().events
 
 
 def test_a_joint_start_does_not_revert_a_member_that_it_has_confirmed(lab: Lab) -> None:

@@ -349,6 +349,7 @@ async def test_login_of_the_command_is_renewed_until_its_password_changes(etcd_f
         assert "invalid user ID or password" in text
         text = (await page.send("POST", login, b'{"name": "root", "password": "secret"}'))[2]
         stand_in = json.loads(text)["token"]
+        assert re.fullmatch("[0-9a-f]{32}", stand_in)
         assert await page.caller(etcd.url, Authorization=stand_in) == "root"
         # What the page holds is worthless to whoever takes over the port.
         direct = await page.send("POST", f"{etcd.url}/ui/caller", b"{}", Authorization=stand_in)

@@ -81,6 +81,8 @@ def ctl(secured, clients, identity, monkeypatch, tmp_path):
         return run(f"--endpoints={secured.url} {timeouts} {identity} {flags} {line}".split())
 
     monkeypatch.chdir(tmp_path)
+    # A snapshot that seems to lack the v2 data is fetched again, on another connection.
+    monkeypatch.setattr("pyetcd.backup.backup.EXTRA", b"missing")
     monkeypatch.setattr(LocalServer, "start", write_and_exit)
     monkeypatch.setitem(LOADS, "s", Load(clients=1, writes_per_second=1, keys=1))
     # Replace the system's CAs, which are slow to load.

@@ -2,11 +2,14 @@
 
 from collections import Counter
 from collections.abc import Iterator
+from unittest.mock import AsyncMock
 
 import pytest
 
+from pyetcd.client.errors import PermissionDenied, Unavailable
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3.check import LOADS, Load, Writes, results
+from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.testing import Server
 from tests.pyetcd.client.v2.fake_member import FakeMember
 from tests.pyetcd.ctl.commands import Ctl
@@ -50,7 +53,8 @@ def test_check_leaves_unrelated_keys_alone(
     assert f"has keys. Delete with 'pyetcdctl del --prefix {PREFIXES[command]}' first" in (
         capsys.readouterr().err
     )
-    assert run(["--endpoints", server.url, "check", command, f"--prefix={key}"]) == 3
+    for flag in (f"--prefix={key}", "--prefix=", "--auto-compact", "--auto-defrag"):
+        assert run(["--endpoints", server.url, "check", command, flag]) == 3
     assert server.client.get(key) is not None
 
 
@@ -111,3 +115,9 @@ async def test_datascale_needs_the_metrics_of_the_member(
         outcome.err
         == "Error: the first endpoint has no process_resident_memory_bytes in /metrics\n"
     )
+
+
+def test_check_deletes_nothing_if_it_cannot_look_for_keys(etcd: Server, monkeypatch) -> None:
+    for error in (PermissionDenied(403, "denied"), Unavailable(()), TimeoutError()):
+        monkeypatch.setattr(ClusterClient, "call", call := AsyncMock(side_effect=error))
+        assert (run(["--endpoints", etcd.url, "check", "datascale"]), call.call_count) == (1, 1)

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 import pytest
 
-from pyetcd.client import Put
+from pyetcd.client import Put, Unavailable
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3 import copies
 from pyetcd.ctl.v3.connection import ClusterClient
@@ -125,6 +125,29 @@ def test_import_recreates_a_key_that_is_deleted_meanwhile_unless_it_had_a_lease(
         etcd.client.put("k", OLD, ttl_seconds=ttl)
         status = run_with_write(etcd, f"import {file}", 1, "k", None)
         assert (status, etcd.client.count_prefix("k")) == expected
+
+
+@pytest.mark.parametrize(
+    "line", ["cp a b", "mv --prefix a b", "import {}", "revert --prefix a --to=1"]
+)
+def test_nothing_is_written_if_a_preceding_request_times_out(etcd, monkeypatch, tmp_path, line):
+    async def fail_once(*arguments, **options):
+        if next(positions) == position and etcd.client.get_prefix("").revision == revision:
+            failed.append(position)
+            raise Unavailable((), maybe_done=True)
+        return await call(*arguments, **options)
+
+    (file := tmp_path / "keys.yaml").write_text("a: new")
+    call, failed = ClusterClient.call, []
+    revision = etcd.client.txn([], [Put(key, OLD) for key in ("a", "a/1")]).revision
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 1)
+    monkeypatch.setattr(ClusterClient, "call", fail_once)
+    for position in count():
+        positions = count()
+        if run(["--endpoints", etcd.url, *line.format(file).split()]) == 0:
+            break
+        assert (etcd.client.get_prefix("").revision, failed[-1]) == (revision, position)
+    assert failed == [*range(position)] != []
 
 
 def test_preview_shows_sources_and_targets_at_the_same_revision(etcd, capsys):

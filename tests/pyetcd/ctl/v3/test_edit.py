@@ -155,8 +155,9 @@ def test_edit_shows_both_sides_of_a_conflict(etcd, user, before, mine, theirs, r
     assert "The editor shows both.\nPress any key" in user.err
 
 
-def test_edit_reopens_the_editor_while_conflict_marks_remain(user) -> None:
-    unresolved, _ = merge("a", "b", "c")
+@pytest.mark.parametrize("removed", MARKS)
+def test_edit_reopens_the_editor_while_conflict_marks_remain(user, removed: str) -> None:
+    unresolved = merge("a", "b", "c")[0].replace(removed, "")
     assert (user.edit(unresolved, "d", typed="y\ny\n"), user.value) == (0, "d")
 
 

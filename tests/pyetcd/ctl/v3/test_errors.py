@@ -159,6 +159,7 @@ async def test_added_member_that_blocks_writes_is_reported(
     server: FakeMember, ctl: Ctl, voters: int, is_blocked: bool
 ) -> None:
     members = [{"ID": str(number), "name": f"m{number}"} for number in range(1, voters)]
+    members.append({"ID": "8", "name": "learner", "isLearner": True})
     new = {"ID": "9", "peerURLs": ["http://h:1"]}
     server.tell({"header": {}, "member": new, "members": [*members, new]})
     outcome = await ctl("member", "add", "new", "--peer-urls=http://h:1")
@@ -255,9 +256,11 @@ async def test_move_leader_skips_endpoints_that_are_down(server: FakeMember, ctl
         assert (await ctl("move-leader", "2")).code == 1
 
 
-async def test_move_leader_with_a_name_prints_the_id(server: FakeMember, ctl: Ctl) -> None:
-    server.tell({"members": [{"ID": "171", "name": "m3"}]})
-    assert (await ctl("move-leader", "m3")).err.endswith("\nthe ID of m3 is ab\n")
+@pytest.mark.parametrize("command", ["move-leader", "member remove", "member promote"])
+async def test_name_of_a_member_only_prints_its_id(server: FakeMember, ctl: Ctl, command) -> None:
+    server.tell({"members": [{"ID": "1", "name": "m30"}, {"ID": "171", "name": "m3"}]})
+    assert (await ctl(*command.split(), "m3")).err.endswith("\nthe ID of m3 is ab\n")
+    assert len(server.asked) == 1
 
 
 @pytest.mark.parametrize("is_terminal", [False, True])

@@ -28,10 +28,9 @@ def test_missing_keys_are_created_with_a_warning(
     assert "Warning: the file lists keys without values" in capfd.readouterr().err
 
 
-def test_existing_value_is_not_emptied(
-    etcd: Server, command: list[str], capfd: pytest.CaptureFixture[str]
-) -> None:
-    etcd.client.put("b", "precious")
+@pytest.mark.parametrize("key", "ab")
+def test_existing_value_is_not_emptied(etcd: Server, command: list[str], capfd, key: str) -> None:
+    etcd.client.put(key, "precious")
     assert run(command) == 128
-    assert contents(etcd) == {"b": b"precious"}
-    assert 'would empty "b"' in capfd.readouterr().err
+    assert contents(etcd) == {key: b"precious"}
+    assert f'would empty "{key}"' in capfd.readouterr().err

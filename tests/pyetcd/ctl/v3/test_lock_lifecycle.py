@@ -182,3 +182,19 @@ def test_kill_on_loss_needs_a_program_that_exists(etcd: Server, capsys):
     assert run([*command, "--", "nosuch"]) == 1
     assert "not found in $PATH" in capsys.readouterr().err
     assert etcd.client.leader("job") is None
+
+
+def test_observer_reports_each_oldest_candidate_of_its_own_election(etcd, ctl, monkeypatch):
+    def show(_settings, response):
+        leaders.extend(kv.key.decode() for kv in response.kvs)
+        if len(leaders) == 1:
+            for key in ("job/3", "job/1"):
+                etcd.client.delete(key)
+        if leaders != expected[: len(leaders)] or leaders == expected:
+            raise asyncio.CancelledError
+
+    leaders, expected = [], ["job/3", "job/1", "job/2"]
+    for key in ("job", "jobs/1", *expected, "job/3"):
+        etcd.client.put(key, "")
+    monkeypatch.setattr(lock, "show_keys", show)
+    assert (ctl("elect --listen job"), leaders) == (0, expected)

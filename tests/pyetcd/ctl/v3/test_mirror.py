@@ -5,13 +5,14 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import product
+from itertools import count, product
 from random import Random
 from unittest.mock import patch
 
 import pytest
 
 from pyetcd.client import Put
+from pyetcd.client.errors import Refused
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.ctl.v3.mirror.changes import Progress
@@ -84,7 +85,7 @@ def test_mirror_replaces_existing_keys_only_on_request(
 ) -> None:
     monkeypatch.setattr("pyetcd.ctl.v3.mirror.mirror._PAGE_KEYS", 2)
     fill(source, "a")
-    for key, value in product(("\0", "a", "pyetcdctl/x", "z"), ("", "a")):
+    for key, value in product(("\0", "a", "pyetcdctl/x", f"z/{KEY}"), ("", "a")):
         destination.client.delete_prefix("")
         fill(destination, *(f"{KEY}{number}" for number in range(other_mirrors)))
         revision = destination.client.put(key, value)
@@ -425,6 +426,25 @@ def test_own_source_is_recognized_in_the_last_second_of_the_probe(etcd, monkeypa
     report_last_second_of_leases(monkeypatch)
     assert run(["--endpoints", etcd.url, "mirror", "--once", etcd.url]) == 1
     assert etcd.client.count_prefix("") == 0
+
+
+@pytest.mark.parametrize("obstacle", ["other keys", "own source", "cycle"])
+def test_failed_request_never_skips_a_check(etcd, monkeypatch, obstacle) -> None:
+    async def fail_once(*arguments, **options):
+        if next(positions) == position:
+            raise Refused(429, "etcdserver: too many requests")
+        return await send(*arguments, **options)
+
+    own_id = int(call(etcd.url, "maintenance/status")["header"]["cluster_id"])
+    key = {"other keys": "b/1", "own source": "a/1", "cycle": f"{KEY}a/"}[obstacle]
+    send, revision = ClusterClient.call, etcd.client.put(key, Progress(own_id, b"b/", 1).encode())
+    flags = ["--prefix=a/", "--dest-prefix", "a/b/" if obstacle == "own source" else "b/"]
+    monkeypatch.setattr("pyetcd.ctl.v3.mirror.mirror._RETRY_SECONDS", 0)
+    monkeypatch.setattr(ClusterClient, "call", fail_once)
+    for position in range(5):
+        positions = count()
+        assert run(["--endpoints", etcd.url, "mirror", "--once", *flags, etcd.url]) == 1
+        assert revision_of(etcd) == revision, position
 
 
 def test_invalid_progress_value_is_reported(source, destination, mirror) -> None:

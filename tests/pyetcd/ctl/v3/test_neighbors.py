@@ -70,7 +70,9 @@ def test_deleting_by_a_partial_name_gives_no_warning(ctl) -> None:
     assert ctl("del --prefix /ap") == (0, "4\n", "")
 
 
-@pytest.mark.parametrize(("typed", "left"), [("y\n", 0), ("\n", 4), ("no\n", 4), ("", 4)])
+@pytest.mark.parametrize(
+    ("typed", "left"), [("y\n", 0), ("\n", 4), ("no\n", 4), ("yet\n", 4), ("", 4)]
+)
 def test_revert_prompts_on_a_terminal(
     etcd: Server, ctl, monkeypatch, typed: str, left: int
 ) -> None:

@@ -137,6 +137,10 @@ def test_all_flags_of_etcdutl_work(saved: Path, tmp_path: Path) -> None:
     flags += ["--bump-revision", "100", "--mark-compacted", "--skip-hash-check"]
     assert restore(saved, *flags, "--initial-memory-map-size=10240") == 0
     assert list(wal.glob("*.wal"))
+    # Without its log, the directory would seem damaged.
+    copy = [f"--backup-dir={tmp_path}/copy", f"--backup-wal-dir={tmp_path}/log"]
+    assert run(["backup", f"--data-dir={new}", f"--wal-dir={wal}", *copy]) == 0
+    assert run(["doctor", f"{tmp_path}/copy", f"--wal-dir={tmp_path}/log"]) == 0
     assert restore(saved, "--name", "m", "--data-dir", tmp_path / "m", "--bump-revision=0") == 0
     _, _, v3 = read(tmp_path / "m")
     assert (v3.store.revision, v3.store.compact_revision, v3.store.key_count) == (5, -1, 2)
@@ -256,8 +260,9 @@ def test_incomplete_sources_are_rejected(
     ):
         path = tmp_path / name
         path.write_bytes(content)
-        assert restore(path, "--data-dir", tmp_path / "new") == 1
-        assert problem in capsys.readouterr().err
+        for flag in ("--name=m", "--bump-revision=0", "--same-as=1-1-0-0"):
+            assert restore(path, "--data-dir", tmp_path / "new", flag) == 1
+            assert problem in capsys.readouterr().err
     assert restore(tmp_path / "copied", "--data-dir", tmp_path / "new", "--skip-hash-check") == 0
 
 

@@ -9,6 +9,7 @@ import pytest
 
 from pyetcd.client.renewal import Renewal
 from pyetcd.ctl.main import run
+from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.testing import Server
 
 
@@ -48,11 +49,17 @@ def test_put_with_a_ttl_attaches_a_new_lease(etcd: Server, capsys) -> None:
 def test_keep_alive_renews_its_lease_until_the_cluster_says_that_it_is_gone(etcd, monkeypatch):
     async def give_up_after_one_renewal(renewal, _renewals, renew):
         assert asyncio.get_running_loop()
-        assert 0 < renewal.expires_at - time.monotonic() <= 600
+        assert 0 < renewal.expires_at - sent_at[-1] <= 600
         etcd.advance(400)
         assert await renew(etcd.url, 30) == 600
         etcd.advance(pauses.pop(0))
 
+    async def record(*arguments):
+        sent_at.append(time.monotonic())
+        return await open_stream(*arguments)
+
+    sent_at, open_stream = [], ClusterClient.open
+    monkeypatch.setattr(ClusterClient, "open", record)
     pauses, lease = [400, 700], etcd.client.lease_grant(600)
     command = ["--endpoints", etcd.url, "lease", "keep-alive", f"{lease:x}"]
     monkeypatch.setattr(Renewal, "run", give_up_after_one_renewal)

@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from pyetcd.ctl.local_ui.browser import has_browser
 from pyetcd.ctl.main import run
 from scripts.harness.processes import request, wait_for
 from scripts.harness.ui_command import running_ui
@@ -44,3 +45,10 @@ def test_command_explains_why_it_cannot_start(etcd_factory, tmp_path, capsys):
         assert run(["ui", "--no-browser", f"--endpoints={endpoint}", *flags]) != 0
         output = capsys.readouterr()
         assert (output.out, advice in output.err) == ("", True), output.err
+
+
+@pytest.mark.parametrize("sudo_user", ["", "ann"])
+def test_browser_is_not_started_under_sudo(monkeypatch, sudo_user):
+    monkeypatch.setenv("DISPLAY", ":0")
+    monkeypatch.setenv("SUDO_USER", sudo_user)
+    assert has_browser() == (not sudo_user)

@@ -12,6 +12,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from pyetcd.backup.archive.replay import Goal
 from pyetcd.backup.etcd.files import ignore
 from pyetcd.backup.reading import read, read_member
 from pyetcd.base.parsers.moment import show_moment
@@ -164,7 +165,7 @@ def test_status_reports_a_damaged_change_file_and_whether_a_restore_needs_it(
 
 
 @pytest.mark.usefixtures("times")
-def test_single_file_is_restored_beyond_all_that_its_directory_shows() -> None:
+def test_single_file_is_restored_beyond_all_that_its_directory_shows(monkeypatch) -> None:
     def restored(source: object) -> tuple[int, int]:
         assert restore(source, "--bump-revision=1", "--mark-compacted")[0].status == 0
         _, v2, v3 = read(Path("new"))
@@ -173,6 +174,11 @@ def test_single_file_is_restored_beyond_all_that_its_directory_shows() -> None:
     latest, oldest = restored("current"), restored(min(Path("current").glob("*.db")))
     assert (oldest[0] >= latest[0], oldest[1] >= latest[1]) == (True, True)
     assert "user 'ann' was added" in restore(newest("current"))[0].err
+    # The name tells the cluster even if the file itself does not.
+    whole = archive.read_source([Path("current")], "", Goal(), bool)
+    monkeypatch.setattr(archive, "read_with_origin", lambda path, **_: (read(path), 0))
+    single = archive.read_source([newest("current")], "", Goal(), bool)
+    assert (single.cluster_id, single.known_index) == (whole.cluster_id, whole.known_index)
 
 
 @pytest.mark.usefixtures("times")

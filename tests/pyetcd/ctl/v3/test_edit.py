@@ -217,6 +217,7 @@ def test_merge_keeps_both_changes(mine: str, theirs: str, merged: str) -> None:
 
 @pytest.mark.slow
 def test_no_merge_joins_two_lines() -> None:
+    assert merge("a\n", "b\na\nc", "x")[0].endswith(f"{MARKS[2]}\n")
     for base, mine, theirs in CASES[::7]:
         for sides in ((mine.rstrip(), theirs), (mine, theirs.rstrip())):
             assert {*merge(base, *sides)[0].splitlines()} <= {*(mine + theirs).split(), *MARKS}

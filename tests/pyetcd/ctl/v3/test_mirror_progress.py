@@ -153,7 +153,8 @@ def test_restarted_mirror_compares_all_keys_only_if_it_cannot_follow_the_changes
     if event == "compaction":
         pair.whole_source.compact(last)
     elif event != "changes":
-        wrong = {"source": "1"} if event == "other source" else {"revision": last + 1}
+        ahead = {"revision": last + 1, "copied_to": "z"}
+        wrong = {"source": "1"} if event == "other source" else ahead
         pair.destination.put(f"{PROGRESS}d/", json.dumps(pair.progress("d/") | wrong))
     assert pair.run("d/", 9, until_copied(last)) == STOPPED
     foreign = ["d/foreign"] if event == "changes" else []

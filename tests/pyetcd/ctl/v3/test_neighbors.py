@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from pyetcd.client import Put
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
 
@@ -57,6 +58,7 @@ def test_prefix_that_also_matches_neighbors_causes_a_warning(
 
 
 def test_mirror_reports_the_neighbors_that_it_replaces(ctl) -> None:
+    ctl("del --prefix /app/")
     assert NAMED in ctl("mirror URL --once --prefix other --dest-prefix /app --overwrite")[2]
 
 
@@ -133,3 +135,11 @@ def test_revert_ignores_neighbors_that_it_does_not_change(etcd: Server, ctl) -> 
     revision = etcd.client.put("/app/a", "wrong")
     code, _, errors = ctl(f"revert --prefix /app --to {revision - 1}")
     assert (code, errors, etcd.client.get_value("/app/a")) == (0, "", b"")
+
+
+def test_revert_names_the_renamed_neighbors_but_not_those_in_use(etcd: Server, ctl) -> None:
+    revision = etcd.client.txn([], [Put(f"/app/d/{name}", name) for name in "xy"]).revision
+    ctl("mv --prefix /app/d/ /apps/")
+    etcd.client.put("/app1", "", ttl_seconds=600)
+    errors = ctl(f"revert --prefix /app --only {revision + 1}-{revision + 2}")[2]
+    assert errors.endswith('2 keys outside the folder "/app/": "/apps/x", "/apps/y"\n')

@@ -496,6 +496,7 @@ def test_status_of_an_empty_directory_says_that_it_has_no_backups(
         ("", SKIPPED_REVISIONS),
         ("--bump-revision=0", 0),
         ("--bump-revision=clock", SKIPPED_REVISIONS),
+        ("--bump-revision=clock --mark-compacted", SKIPPED_REVISIONS),
         ("--bump-revision=7000000000 --mark-compacted", 7_000_000_000),
     ],
 )

@@ -289,7 +289,7 @@ def split_arguments(
         elif not equals or _switched_on(option, value):
             flags.append(spelled)
         else:
-            flags += option.secondary_opts
+            flags = [flag for flag in flags if flag != spelled] + option.secondary_opts
     return flags, arguments
 
 

@@ -215,7 +215,7 @@ async def test_member_add_prints_the_environment_of_the_member(
 
 
 async def test_member_remove_by_name_prints_the_id_to_use(server: FakeMember, ctl: Ctl) -> None:
-    server.tell({"members": [member("b", name="other"), member("a")]})
+    server.tell({"members": [member("infra00", name="other"), member("a")]})
     outcome = await ctl("member", "remove", "infra0")
     assert (outcome.code, server.targets) == (1, ["GET /v2/members"])
     assert "pyetcdctl member remove a" in outcome.err

@@ -198,3 +198,12 @@ def test_observer_reports_each_oldest_candidate_of_its_own_election(etcd, ctl, m
         etcd.client.put(key, "")
     monkeypatch.setattr(lock, "show_keys", show)
     assert (ctl("elect --listen job"), leaders) == (0, expected)
+
+
+@pytest.mark.parametrize("flags", [[], ["--kill-on-loss"]])
+def test_environment_reaches_neither_the_token_nor_the_watchdog(etcd, monkeypatch, capfd, flags):
+    monkeypatch.setenv("ETCD_LOCK_REV", "of an outer lock")
+    monkeypatch.setenv("PYTHONHOME", "/missing")
+    revision = etcd.client.put("other", "")
+    assert run(["--endpoints", etcd.url, "lock", *flags, "job", "printenv", "ETCD_LOCK_REV"]) == 0
+    assert capfd.readouterr() == (f"{revision + 1}\n", "")

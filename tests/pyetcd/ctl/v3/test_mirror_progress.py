@@ -228,3 +228,9 @@ def test_idle_mirror_keeps_up_with_the_revision_of_its_source(etcd_factory, monk
 
     monkeypatch.setattr(EventStream, "__aenter__", write_and_enter)
     assert pair.run("d/", 2, script()) == STOPPED
+
+
+def test_continuous_mirror_needs_permission_to_overwrite_too(pair):
+    pair.destination.put("d/own", "")
+    assert pair.run("d/", 2, iter([]), "--overwrite=false") == 1
+    assert pair.destination.count_prefix("") == 1

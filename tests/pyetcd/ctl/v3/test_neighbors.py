@@ -40,7 +40,9 @@ def type_on_terminal(monkeypatch: pytest.MonkeyPatch, typed: str) -> None:
     [
         "revert --to START",
         "revert --to START --dry-run",
+        "revert --to START --without-lease",
         "del",
+        "del --prev-kv --range",
         "export",
         "role grant-permission r read",
         "mirror URL --once --dest-prefix /copy",
@@ -141,5 +143,6 @@ def test_revert_names_the_renamed_neighbors_but_not_those_in_use(etcd: Server, c
     revision = etcd.client.txn([], [Put(f"/app/d/{name}", name) for name in "xy"]).revision
     ctl("mv --prefix /app/d/ /apps/")
     etcd.client.put("/app1", "", ttl_seconds=600)
-    errors = ctl(f"revert --prefix /app --only {revision + 1}-{revision + 2}")[2]
-    assert errors.endswith('2 keys outside the folder "/app/": "/apps/x", "/apps/y"\n')
+    for flag in (f"--to={revision}", f"--only={revision + 1}"):
+        errors = ctl(f"revert --prefix /app --dry-run {flag}")[2]
+        assert errors.endswith('2 keys outside the folder "/app/": "/apps/x", "/apps/y"\n')

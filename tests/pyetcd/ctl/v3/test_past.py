@@ -200,12 +200,12 @@ def test_lists_of_revisions_use_ranges() -> None:
     ("endpoints", "shown"),
     [
         ("https://root:secret@a:1,https://b:1", "https://a:1,https://b:1"),
-        ("root:secret@a:1,root:secret@b:1", "a:1,b:1"),
+        ("root:se@cret@a:1,root:secret@b:1", "a:1,b:1"),
         ("unix://etcd@a.sock", "unix://etcd@a.sock"),
     ],
 )
 def test_undo_command_has_the_endpoints_but_no_password(endpoints: str, shown: str) -> None:
-    settings = Settings(endpoints=endpoints, user="ann:secret", cert="ann@a.pem")
+    settings = Settings(endpoints=endpoints, user="ann:se:cret", cert="ann@a.pem")
     command = undo_command("a", [7], is_prefix=False, settings=settings)
     assert command.endswith(f" --endpoints={shown} --cert=ann@a.pem --user=ann")
 

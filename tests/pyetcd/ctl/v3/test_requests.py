@@ -95,6 +95,7 @@ REQUESTS = {
 INVALID = [
     *INVALID_OPERATIONS,
     *("compaction x", "lease grant x", "lease revoke x", "user add :p", "-w yaml del k"),
+    *("lease revoke 1_0", "compaction 1_0", "lock --once-for=' ' job true", "elect job"),
     *("member add m", f"member add m n {PEERS}", "member update 10", "member remove 1 2"),
     *("revert k", "revert k --to=now", "revert k --to=5 --only=", "revert k --to=5 --only=6,5"),
     *("revert k --only=6,9-8", "revert k --only=1-999999999"),
@@ -133,6 +134,13 @@ def test_command_fails_at_whichever_request_is_refused(sent):
         for count in range(len(requests)):
             refusals = [*[""] * count, "permission denied"]
             assert sent(line, "input", refusals) == (False, requests[: count + 1]), line
+
+
+def test_last_value_of_a_switch_counts(sent):
+    values = {"": True, "=1": True, "=True": True, "=0": False, "=F": False, "=false": False}
+    for first, last in product(values, repeat=2):
+        expected = rpc.DeleteRangeRequest(b"k/", b"k0" * values[last], prev_kv=True)
+        assert sent(f"--prefix{first} del k/ --prev-kv --prefix{last}") == (True, [expected])
 
 
 def test_invalid_command_sends_nothing(sent):

@@ -1,12 +1,13 @@
 """A flag that restricts connections either reaches its own port unchanged, or is reported."""
 
 import os
+import re
 import ssl
 from itertools import permutations, product
 
 import pytest
 
-from pyetcd.base.certificates.files import AddressCheck, SelfSigned, TlsFiles, TlsProtocol
+from pyetcd.base.certificates.files import CIPHERS, AddressCheck, SelfSigned, TlsFiles, TlsProtocol
 from pyetcd.config import ConfigError, parse
 from pyetcd.config.proxies import parse_grpc_proxy
 
@@ -218,3 +219,9 @@ def test_embedded_member_finds_all_its_certificate_files_from_any_directory():
     moved = config.with_absolute_paths()
     assert moved.client_tls == config.client_tls._replace(**paths)
     assert moved.peer_tls == config.peer_tls._replace(**paths)
+
+
+def test_each_cipher_suite_keeps_its_key_exchange_and_strength_in_openssl():
+    for suite, name in CIPHERS.items():
+        words = re.sub("TLS_(RSA_)?|WITH_|CBC_|(?<=AES)_|(?<=1305)_SHA256", "", suite)
+        assert name == ("" if re.search("RC4|3DES", suite) else words.replace("_", "-"))

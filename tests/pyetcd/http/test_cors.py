@@ -225,3 +225,14 @@ def test_allowed_origin_does_not_bypass_the_whitelist(origins):
     for host in ([], ["Host: other.example"]):
         sent = request(headers=[f"Origin: {A}", *host], version="1.0")
         assert Wire(handler).send(sent).response().status == 421
+
+
+@pytest.mark.parametrize("known", ["localhost", "127.0.0.1", "etcd.example"])
+def test_names_that_only_resemble_a_known_one_are_strangers(known):
+    members = [f"https://{known}:1"]
+    for name in (f"x{known}", f"x.{known}", f"{known}x", f"{known}.x", known[:-1]):
+        host, origin = f"{name}:1", f"https://{name}:1"
+        assert write(host, origin, hosts=["*", known], members=members).status == 403
+        assert write(host, members[0], hosts=[known], members=members).status == 421
+    for origin in (*members, f"http://{known}:1", f"https://{known}:11", f"https://{known}"):
+        assert (write("10.0.0.1:1", origin, members=members).status == 201) == (origin in members)

@@ -252,3 +252,22 @@ async def test_discovery_service_with_a_certificate_serves_nobody_without_tls(tm
     for context in (site.context("nobody"), None):
         assert bool(await head_from(site.ports["client"], context)) == bool(context)
     await service.stop()
+
+
+@pytest.mark.parametrize("is_optional", [False, True])
+@in_loop
+async def test_revocation_closes_open_connections_even_if_tls_is_optional(
+    tmp_path, monkeypatch, is_optional
+):
+    monkeypatch.setattr("pyetcd.base.certificates.tls.RENEW_SECONDS", 0.02)
+    site = Site(tmp_path)
+    urls = [site.urls["client"], f"http://127.0.0.1:{site.ports['client']}"][: 1 + is_optional]
+    async with site.run("member", f"--listen-client-urls={','.join(urls)}"):
+        address = "127.0.0.1", site.ports["client"]
+        reader, writer = await asyncio.open_connection(*address, ssl=site.context("client"))
+        writer.write(request("GET", "/ui/live"))  # This stream never times out.
+        assert await reader.read(1)
+        install(site.crl, crl(site.visitors["client"][0], day=1))
+        with suppress(OSError):
+            await reader.read()
+        writer.transport.abort()

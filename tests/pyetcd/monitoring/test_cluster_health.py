@@ -1,13 +1,16 @@
 """Requests for the cluster's health share rounds of reports, which can pass through a relay."""
 
 import asyncio
+import json
+from itertools import product
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from pyetcd.config import parse
 from pyetcd.monitoring.cluster_health import ClusterHealth, observe_peer
 from pyetcd.monitoring.report import Report
-from pyetcd.monitoring.shared_rounds import PAUSE_SECONDS
+from pyetcd.monitoring.shared_rounds import PAUSE_SECONDS, SharedRounds
 from pyetcd.server.cluster.peer_pages import Answer, Unreachable
 from tests.pyetcd.fake_server import FIRST, SECOND, THIRD, FakeServer
 from tests.support.http import Wire, request
@@ -89,3 +92,42 @@ async def test_stopped_relay_sends_no_more_requests() -> None:
 def test_relay_queries_only_its_peers(query: str) -> None:
     health = ClusterHealth(server_with_relay(), Mock(), Mock())
     assert Wire(health.report).send(request("GET", f"/report?{query}")).response().status == 400
+
+
+@virtual
+async def test_member_counts_only_with_its_own_report_or_as_an_earlier_release() -> None:
+    answers = [REPORT, REPORT._replace(body=Report(THIRD.id).encode())]
+    answers += [Answer(status, "", b"text") for status in (200, 400, 404, 502, 503)]
+    for answer, is_learner, is_connected in product(answers, (False, True), (False, True)):
+        server, member = server_with_relay(), SECOND._replace(is_learner=is_learner)
+        server.transport.peers = {SECOND.id: None} if is_connected else {}
+        found = await observe_peer(server, AsyncMock(return_value=answer), member)
+        assert (bool(found.report), found.is_outdated) == (answer is REPORT, answer.status == 404)
+        assert (found.is_learner, found.is_connected) == (is_learner, is_connected)
+
+
+@virtual
+async def test_member_counts_itself_only_as_a_listed_voter() -> None:
+    for is_learner, is_listed in product((False, True), repeat=2):
+        server = FakeServer(members=(SECOND, THIRD, FIRST)[: 2 + is_listed])
+        server.config, server.is_learner = parse([], {}), is_learner
+        own = Report(FIRST.id, leader=FIRST.id, responsive=[FIRST.id, SECOND.id, THIRD.id])
+        reporter, get = Mock(**{"report.return_value": own}), AsyncMock(side_effect=Unreachable)
+        wire = Wire(ClusterHealth(server, reporter, get).verdict).send(request())
+        await asyncio.sleep(1)
+        assert json.loads(wire.response().body)["failure_tolerance"] == (
+            is_listed and not is_learner
+        )
+
+
+@virtual
+async def test_caller_never_gets_reports_from_before_its_request() -> None:
+    """It may have just stopped a member."""
+    clock, results = asyncio.get_running_loop().time, []
+    rounds = SharedRounds(lambda: asyncio.sleep(1, clock()))
+    for _ in range(20):
+        asked = clock()
+        rounds.join(lambda began, asked=asked: results.append(began >= asked), print)
+        await asyncio.sleep(0.2)
+    await asyncio.sleep(3)
+    assert results == [True] * 20

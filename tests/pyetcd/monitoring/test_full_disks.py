@@ -15,7 +15,8 @@ OWN, LEADER, OTHER = FIRST.id, SECOND.id, THIRD.id
 
 
 def follower(get: AsyncMock, *, is_connected: bool = True) -> FullDisks:
-    server = FakeServer(leader=LEADER, is_leader=False, members=(FIRST, SECOND, THIRD))
+    learner = THIRD._replace(id=0xD, is_learner=True)
+    server = FakeServer(leader=LEADER, is_leader=False, members=(FIRST, SECOND, THIRD, learner))
     server.config = Mock(election_milliseconds=1000)
     if is_connected:
         server.transport.peers[LEADER] = None

@@ -1,3 +1,5 @@
+from itertools import product
+
 import pytest
 
 from pyetcd.monitoring.health_checks import HealthChecks
@@ -115,3 +117,13 @@ def test_check_results_are_exported_as_metrics():
             ("livez", "serializable_read", "success"): 1,
         },
     }
+
+
+@pytest.mark.parametrize("is_leader", [False, True])
+def test_member_is_neither_healthy_nor_ready_if_no_quorum_confirms_a_read(is_leader):
+    queries = "", "?serializable=false", "?serializable=", "?exclude=NOSPACE"
+    for path, query in product(("/health", "/readyz"), queries):
+        server = FakeServer(is_leader=is_leader)
+        wire = begin(server, path + query)
+        server.readers.pop()(RaftInternal("etcdserver: request timed out"))
+        assert wire.response().status == 503

@@ -1,5 +1,7 @@
 """The arithmetic that chooses the first revision of a branch."""
 
+from itertools import product
+
 import pytest
 
 from pyetcd.server.branches.revision_floor import (
@@ -61,3 +63,12 @@ def test_malformed_bump_is_rejected(value: object) -> None:
 def test_only_the_step_across_32_bits_warns() -> None:
     steps = [(1, 2**31 - 1), (2**31 - 1, 2**31), (2**31, 2**32)]
     assert [exceeds_32_bits(*step) for step in steps] == [False, True, False]
+
+
+def test_both_apis_continue_above_the_evidence_of_every_member_whatever_the_clock_says():
+    bumps = [Bump(*fields) for fields in product((1, 5), (1, 5), (0, 2), (False, True))]
+    for one, other, floor in product(bumps, bumps, (0, 3, 5, 6)):
+        first = one.merge(other).apply(floor, Revisions())
+        for bump in (one, other):
+            assert first.v2_index >= bump.known_index + (bump.step or 1)
+            assert first.revision >= bump.known_revision + (bump.step or 1)

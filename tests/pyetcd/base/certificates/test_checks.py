@@ -5,9 +5,11 @@ from itertools import product
 from types import SimpleNamespace
 
 import pytest
+from cryptography import x509
 
 from pyetcd.base.certificates.checks import Chain, Checks, common_name_in, is_valid_for
 from pyetcd.base.certificates.connections import REPEAT_SECONDS, CheckedContext, Connections
+from pyetcd.base.certificates.parsing import common_name_of
 
 CERTIFICATE = {
     "subjectAltName": (
@@ -78,8 +80,14 @@ def test_flood_of_distinct_rejections_does_not_flood_the_log(
 
 def test_certificate_needs_any_allowed_name_and_any_allowed_host_and_no_weakness() -> None:
     lists = [frozenset(), frozenset("a"), frozenset("ab")]
-    for names, hosts, name, host, weakness in product(lists, lists, "abc", "abc", ("", "weak")):
+    similar = [*"abcA", "", "ac", "ca", " a", "*"]
+    for names, hosts, name, host, weakness in product(lists, lists, similar, "abc", ("", "weak")):
         certificate = {"subject": [[("commonName", name)]], "subjectAltName": [("DNS", host)]}
         is_allowed = name in (names or name) and host in (hosts or host) and not weakness
         refusal = Checks(names, hosts).refusal(certificate, Chain(frozenset(), (), weakness))
         assert (not refusal) == is_allowed
+
+
+def test_common_name_of_a_file_is_the_one_that_a_member_would_see() -> None:
+    names = [x509.NameAttribute(x509.NameOID.COMMON_NAME, name) for name in ("Users", "alice")]
+    assert common_name_of(SimpleNamespace(subject=x509.Name(names))) == "alice"

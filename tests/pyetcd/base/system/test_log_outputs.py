@@ -3,9 +3,11 @@
 import gzip
 import json
 import logging
+import os
 import socket
 import sys
 import threading
+import time
 from contextlib import closing
 from pathlib import Path
 
@@ -128,3 +130,24 @@ def test_missing_journal_is_reported(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError) as error:
         Journal(str(tmp_path / "none"))
     assert error.value.filename == str(tmp_path / "none")
+
+
+@pytest.mark.parametrize("maxage", [0, 2])
+@pytest.mark.parametrize("maxbackups", [0, 2, 4])
+def test_rotation_deletes_only_its_own_files_beyond_either_limit(
+    tmp_path, monkeypatch, maxage, maxbackups
+):
+    # Each file is one day older than the one before.
+    own = [f"a.b-2001-01-0{9 - age}T00-00-00.000.log{'.gz' * (age % 2)}" for age in range(4)]
+    others = [f"audit-{own[0]}", f"{own[0]}.kept", own[0].replace("a.b", "a-b"), own[0][:-4]]
+    for age, name in enumerate(own + others):
+        (tmp_path / name).touch()
+        os.utime(tmp_path / name, (0, time.time() - (age + 0.5) * 86400))
+    with (
+        closing(LogFile(tmp_path / "a.b.log", Rotation(1, maxage, maxbackups))) as file,
+        monkeypatch.context() as patch,
+    ):
+        patch.setattr(threading.Thread, "start", threading.Thread.run)
+        file.write(["a" * (2 << 20)])
+    kept = own[: maxage or None][: maxbackups - 1 if maxbackups else None]
+    assert [name for name in own + others if (tmp_path / name).exists()] == kept + others

@@ -407,6 +407,21 @@ async def test_member_does_not_replace_one_with_a_different_name(tmp_path: Path)
 
 
 @virtual
+async def test_member_asks_to_replace_only_an_entry_with_exactly_its_name_and_urls(
+    tmp_path,
+) -> None:
+    own = A, f"{A}0"
+    flags = f"--name=ab --data-dir=memory: --initial-advertise-peer-urls={A},{A}0"
+    flags += f" --initial-cluster=ab={A},ab={A}0,b={B}"
+    for name, urls in product(["", "a", "ab", "abc", "AB"], [own, own[:1], (*own, C), (A, C)]):
+        world = World()
+        world.serve(Membership(RUNNING.id, RUNNING.members | {1: Member(1, name, urls)}), B)
+        with suppress(BootstrapError):
+            await outcome(world, tmp_path, flags)
+        assert bool(world.questions) == (name in ("", "ab") and urls == own), (name, urls)
+
+
+@virtual
 async def test_member_looks_for_its_cluster_at_every_url_of_the_others(tmp_path: Path) -> None:
     world, urls = World(), [f"{B}{digit}" for digit in range(5)]
     world.dialers = {Dialer(1, tuple(urls[:2])), Dialer(1, tuple(urls[2:4]))}
@@ -599,3 +614,12 @@ async def test_unusable_data_prevents_a_new_cluster_and_is_logged_periodically(
     assert "a has data that it cannot use" in first.message
     assert first.message.endswith("unmount it")
     assert (reminder.message, reminder.levelname) == (first.message, "WARNING")
+
+
+@virtual
+async def test_member_with_unusable_data_does_not_trust_its_saved_id_either(tmp_path: Path) -> None:
+    save_id(tmp_path, 1)
+    world = World()
+    world.serve(RUNNING, B, C)
+    world.replies = {C: ["accepted"]}
+    assert (await start_unusable(world, tmp_path, PEERS, OSError())).member_id != 1

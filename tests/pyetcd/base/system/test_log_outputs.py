@@ -144,7 +144,9 @@ def test_rotation_deletes_only_its_own_files_beyond_either_limit(
         (tmp_path / name).touch()
         os.utime(tmp_path / name, (0, time.time() - (age + 0.5) * 86400))
     with (
-        closing(LogFile(tmp_path / "a.b.log", Rotation(1, maxage, maxbackups))) as file,
+        closing(
+            LogFile(tmp_path / "a.b.log", Rotation(1, maxage, maxbackups, compress=True))
+        ) as file,
         monkeypatch.context() as patch,
     ):
         patch.setattr(threading.Thread, "start", threading.Thread.run)

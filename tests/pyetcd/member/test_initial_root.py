@@ -322,7 +322,7 @@ async def test_member_sets_only_a_locked_password_and_checks_again_before_each_a
             server.propose.call_args.args[1](RaftInternal("timed out"))
             await asyncio.sleep(1)
         assert [call.args[0] for call in server.propose.call_args_list] == expected
-        assert done.call_count == 1
+        assert (done.call_count, server.readiness.obstacle) == (1, "")
 
 
 def test_locking_commands_are_stable_and_allow_a_rollback() -> None:

@@ -3,18 +3,22 @@
 import asyncio
 from itertools import product
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 import raft
+from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.config import parse
-from pyetcd.member import FIRST_TIME, first_entries, storage_of
+from pyetcd.member import FIRST_TIME, bootstrap, first_entries, storage_of
 from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server import commands
 from pyetcd.server.cluster.membership import Member
+from pyetcd.server.startup.data_dir import TAKEOVER
 from pyetcd.server.startup.identity import Identity
 from pyetcd.v2.commands import Set
 from scripts.sim.bootstrap.site import Site
+from tests.pyetcd.member_world import World, in_loop
 from tests.support.virtual_time import virtual
 
 pytestmark = pytest.mark.slow
@@ -137,3 +141,24 @@ async def test_flags_limit_the_learners_and_set_the_cost_of_passwords(tmp_path, 
             machine.server.member_changes.add(urls, results.append, is_learner=True)
             await asyncio.sleep(1)
         assert results.count(None) == limit
+
+
+@pytest.mark.parametrize("cause", ["none", "flag", "interruption"])
+@pytest.mark.parametrize(
+    "mistake",
+    ["", "--peer-trusted-ca-file=none", "--auth-token=jwt,sign-method=HS256,priv-key=none"],
+)
+@in_loop
+async def test_data_of_etcd_is_converted_only_on_request_and_with_usable_flags(
+    tmp_path, monkeypatch, cause, mistake
+):
+    monkeypatch.setattr("pyetcd.backup.takeover.take_over", take_over := Mock())
+    monkeypatch.setattr(bootstrap, "open_log", Mock(side_effect=OSError))
+    world = World(tmp_path, 1, f"--take-over-data-dir={cause == 'flag'}", *mistake.split())
+    (world.data_dir() / "member/snap").mkdir(parents=True)
+    (world.data_dir() / "member/snap/db").touch()
+    if cause == "interruption":
+        (world.data_dir() / TAKEOVER).mkdir()
+    with pytest.raises((OSError, TlsError)):
+        await world.start()
+    assert take_over.called == (cause != "none" and not mistake)

@@ -1,6 +1,7 @@
 """How many HTTP/1.1 connections the asyncio transport opens, in virtual time."""
 
 import asyncio
+import ssl
 from collections.abc import Awaitable
 from types import SimpleNamespace
 
@@ -76,3 +77,15 @@ async def test_requests_use_the_event_loop_again_after_blocking(peers: list[Peer
     await ask(transport)
     await transport.close()
     assert len(peers) == 1
+
+
+@virtual
+async def test_connection_is_reused_only_for_the_same_scheme_host_and_port(
+    peers: list[Peer],
+) -> None:
+    transport = Connections(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), 3, 0)
+    urls = [URL, "https://127.0.0.1:1", "https://localhost:1", "https://127.0.0.1:2"]
+    for url in urls * 2:
+        await transport.exchange(URL, f"{url}/", EndpointRequest("GET", "/"), {}, None)
+    await transport.close()
+    assert len(peers) == len(urls)

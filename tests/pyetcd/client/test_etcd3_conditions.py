@@ -62,7 +62,7 @@ def test_conditional_puts_write_only_if_their_condition_holds(etcd, client):
         assert client.put_if_not_exists("k", "mine", lease) == (value is None)
         kv = etcd.client.get("k")
         assert (kv.value, kv.lease) == ((b"mine", lease.id) if value is None else (value, 0))
-        for expected in (b"", OLD):
+        for expected in (b"", OLD, b"mine"):
             write_all(etcd.client, "k", value)
             assert client.replace("k", expected, "mine") == (value == expected)
             assert client.get("k")[0] == (b"mine" if value == expected else value)
@@ -78,6 +78,7 @@ def test_lock_neither_claims_nor_deletes_a_key_that_has_changed(etcd, client, na
             write_all(etcd.client, key, *writes)
             theirs = etcd.client.get(key) if writes else None
             assert lock.is_acquired() == (not writes)
+            assert not (theirs and lock.acquire(1e-9))
         assert etcd.client.get(key) == theirs
 
 

@@ -200,3 +200,17 @@ def test_request_is_sent_unless_a_header_has_a_line_break(token: str) -> None:
     with suppress(ValueError):
         complete(connection.request("PUT", "/", {"A": "b", "Authorization": token}, b""))
     assert connection.has_sent == (token.encode() in connection.stream.sent) == (token == "a b")
+
+
+@pytest.mark.parametrize("headers", [{}, {"Expect": "100-continue"}])
+@pytest.mark.parametrize("error", [TimeoutError, BrokenPipeError])
+def test_request_counts_as_sent_even_if_sending_its_body_fails(headers, error) -> None:
+    class Failing(Scripted):
+        async def send(self, data: bytes) -> None:
+            if data.endswith(b"body"):
+                raise error
+
+    connection = Connection(Failing([b"HTTP/1.1 100 Continue\r\n\r\n"] * len(headers)), "host")
+    with pytest.raises((error, ConnectionResetError)):
+        complete(connection.request("PUT", "/", headers, b"body"))
+    assert connection.has_sent

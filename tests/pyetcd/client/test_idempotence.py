@@ -34,13 +34,14 @@ def requests() -> Iterator[tuple[Message, bool]]:
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize("options", [{}, {"idempotent": True}])
+@pytest.mark.parametrize("options", [{}, {"idempotent": False}, {"idempotent": True}])
 async def test_request_may_be_repeated_only_if_it_is_harmless_or_the_caller_says_so(options):
     gateway = GatewayClient(Unreachable("localhost"))
+    others = {"timeout_seconds": 9, "is_background": True} if options else {}
     for request, is_harmless in requests():
         with pytest.raises(Unavailable) as raised:
-            await gateway.call(request, Message, target="/", **options)
-        assert raised.value.maybe_done != (is_harmless or bool(options)), request
+            await gateway.call(request, Message, target="/", **options, **others)
+        assert raised.value.maybe_done != (is_harmless or any(options.values())), request
     with pytest.raises(Unavailable) as raised:
         await execute(gateway, Txn([], [Put("k", "")]), **options)
-    assert raised.value.maybe_done != bool(options)
+    assert raised.value.maybe_done != any(options.values())

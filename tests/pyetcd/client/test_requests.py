@@ -308,6 +308,19 @@ def test_long_transaction_keeps_every_part_in_order(network, container):
         assert commit.success == [deletion((key, b"")) for key in keys]
 
 
+def test_keys_and_prefixes_are_never_normalized(network):
+    with Client(URL) as client, etcd3.client(URL) as other:
+        for text in ("/A//b/", " a\n", "../*", "\0a", "e\u0301%41"):
+            key = text.encode()
+            for target, prefix in ((client, b""), (other, b""), (client.namespace(text), key)):
+                for made in (call.delete(text), call.delete_prefix(text), call.put(text, "")):
+                    assert network.send(target, made).message.key == prefix + key
+                read = network.send(target, call.get_range(text, text)).message
+                assert read == rpc.RangeRequest(prefix + key, prefix + key)
+            grant = network.send(client, call.role_grant_permission(text, "read", text)).message
+            assert (grant.name, grant.perm) == (text, auth.Permission(auth.Type.READ, key))
+
+
 def test_view_sends_a_write_once_and_only_for_its_own_keys(network):
     with Client(URL) as client:
         view = client.namespace("a/").with_deadline(60).namespace("b/")

@@ -1,6 +1,7 @@
 """However its endpoints fail, the client stops once a write may have been executed."""
 
 import json
+from collections.abc import Iterable
 from contextlib import nullcontext, suppress
 from itertools import product
 
@@ -49,8 +50,8 @@ LEARNER = {"learner": error(400, "rpc not supported for learner")}
 class Scripted:
     """A transport whose attempts have the given outcomes, and succeed after that."""
 
-    def __init__(self, *script: str, location: str | None = None) -> None:
-        self.script, self.location = iter(script), location
+    def __init__(self, *script: str, locations: Iterable[str] = ()) -> None:
+        self.script, self.locations = iter(script), iter(locations)
         self.outcomes, self.sent = [], []
 
     async def exchange(self, endpoint, url, request, headers, on_header):
@@ -59,7 +60,7 @@ class Scripted:
         self.outcomes.append(name := next(self.script, "done"))
         if isinstance(outcome := (OUTCOMES | LEARNER)[name], Exception):
             raise type(outcome)(outcome.attempt)
-        return outcome, url if self.location is None else self.location
+        return outcome, next(self.locations, url)
 
 
 @pytest.mark.slow
@@ -136,7 +137,7 @@ def test_write_follows_no_redirect_that_may_lead_to_its_result(monkeypatch):
     paths = WRITE.target, f"{WRITE.target}/1", f"{WRITE.target}?done", "/error"
     for status, path, method in product((301, 302, 303, 307, 308), paths, ("POST", "PUT", "GET")):
         monkeypatch.setitem(OUTCOMES, "moved", Answer(status, b""))
-        transport = Scripted("moved", location=URLS[1] + path)
+        transport = Scripted("moved", locations=[URLS[1] + path])
         stops = method != "GET" and (status == 303 or (status == 302 and path != WRITE.target))
         with pytest.raises(Unavailable, match="may have been") if stops else nullcontext():
             complete(Endpoints(URLS, transport=transport).send(WRITE._replace(method=method)))
@@ -145,7 +146,7 @@ def test_write_follows_no_redirect_that_may_lead_to_its_result(monkeypatch):
 
 @pytest.mark.parametrize("location", ["", "ftp://a:1/", "http://c:1/", "/loop"])
 def test_write_whose_redirect_cannot_be_followed_does_not_fail_over(location):
-    transport = Scripted(*["moved"] * 99, location=location)
+    transport = Scripted(*["moved"] * 99, locations=[location])
     with pytest.raises(Unavailable, match="may have been applied"):
         complete(Endpoints(URLS, transport=transport).send(WRITE._replace(secret=True)))
     assert all(url.startswith(URLS[0]) for url, _ in transport.sent)
@@ -163,15 +164,16 @@ def test_request_to_one_address_is_sent_once_and_has_the_password_only_for_an_en
         ]
 
 
-def test_password_follows_a_redirect_only_to_an_endpoint():
+@pytest.mark.parametrize("hops", [1, 2])
+def test_password_follows_a_redirect_only_to_an_endpoint(hops):
     others = ["http://a:10", "http://a:1@c:1", "https://a:1", "http://c:1/http://a:1"]
     for base, is_secret, is_anonymous in product([*URLS, *others], (False, True), (False, True)):
-        transport = Scripted("moved", location=f"{base}/there")
+        transport = Scripted(*["moved"] * hops, locations=["/here", f"{base}/there"][-hops:])
         endpoints = Endpoints(URLS, transport=transport)
         endpoints.authorization = "token"
         with suppress(Unavailable):
             complete(endpoints.send(WRITE._replace(secret=is_secret, is_anonymous=is_anonymous)))
-        has_token = ["Authorization" in headers for _, headers in transport.sent[1:]]
+        has_token = ["Authorization" in headers for _, headers in transport.sent[hops:]]
         expected = [not is_anonymous] if base in URLS else [] if is_secret else [False]
         assert has_token == expected, base
 

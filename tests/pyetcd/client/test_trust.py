@@ -6,6 +6,7 @@ import socket
 import ssl
 import threading
 from contextlib import contextmanager, suppress
+from functools import partial
 from itertools import product
 from unittest.mock import patch
 
@@ -15,6 +16,7 @@ from pyetcd.base.certificates.clients import system_context
 from pyetcd.client import AsyncClient, Client, ClientError, etcd3, tls_context, v2
 from pyetcd.client.connections import Connections
 from pyetcd.client.endpoints import Endpoints
+from pyetcd.client.errors import BadSetting
 from pyetcd.client.exchange import complete
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.client.transport import VERSION_REQUEST
@@ -26,6 +28,8 @@ ERRORS = ClientError, FetchError, etcd3.exceptions.Etcd3Exception
 
 
 def context_of(files):
+    if isinstance(files, ssl.SSLContext):
+        return files
     return tls_context(ca_file=files[0], key_file=files[1], cert_file=files[2]) if files else None
 
 
@@ -137,3 +141,33 @@ def test_request_reaches_only_a_server_with_the_right_issuer_and_name(way, syste
             expected = {"ann" if files else "anonymous"} if is_trusted else set()
             assert senders == expected, (scheme, files, host)
             assert is_trusted or "dial tcp" in f"{raised.value} {raised.value.__cause__}"
+
+
+@pytest.mark.parametrize("way", ["Client", "v2", "blocking sockets", "fetch"])
+def test_next_connection_trusts_only_the_ca_that_is_in_the_file_by_then(way, tmp_path):
+    authorities = [Authority(tmp_path, name) for name in ("old", "new")]
+    context = tls_context(ca_file=authorities[0].path)
+    for trusted in authorities:
+        os.replace(trusted.path, authorities[0].path)
+        for issuer in authorities:
+            server = serving("127.0.0.1", issuer.issue("member"), authorities[0].path)
+            with server as (port, senders), pytest.raises(ERRORS):
+                WAYS[way](f"127.0.0.1:{port}", context)
+            assert bool(senders) == (issuer is trusted)
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "[::1]", "a.test"])
+def test_no_client_with_a_ca_accepts_a_plain_endpoint_for_its_password(monkeypatch, system, host):
+    monkeypatch.setattr(Connections, "exchange", lambda *_: pytest.fail("a request was sent"))
+    login = {"username": "ann", "password": "secret", "tls": tls_context()}
+    monkeypatch.setenv("ETCDCTL_CACERT", system.path)
+    monkeypatch.setenv("ETCDCTL_USER", "ann:secret")
+    for urls in (f"http://{host}:1", f"HTTP://{host}:1/a", f"https://{host}:1,http://{host}:2"):
+        monkeypatch.setenv("ETCDCTL_ENDPOINTS", urls)
+        for create in (
+            *(partial(kind, urls, **login) for kind in (Client, AsyncClient, v2.Client)),
+            *(kind.from_environment for kind in (Client, AsyncClient)),
+            partial(etcd3.client, urls, ca_cert=system.path, user="ann", password="secret"),
+        ):
+            with pytest.raises(BadSetting, match="would get the password in plain text"):
+                create()

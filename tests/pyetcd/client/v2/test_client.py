@@ -90,6 +90,11 @@ async def test_every_condition_is_sent_even_if_it_is_empty_or_zero() -> None:
             fields["prevExist"] = "true" if call == client.refresh else None
             query = [f"{name}={given}" for name, given in fields.items() if given is not None]
             assert server.targets[-1].partition("?")[2] == "&".join(sorted(query))
+        for (call, *rest), exists in product([calls[0], (client.set_dir,)], (None, False, True)):
+            server.tell(event())
+            await call("/a", *rest, prev_exist=exists)
+            expected = "" if exists is None else str(exists).lower()
+            assert server.targets[-1].partition("prevExist=")[2] == expected
 
 
 async def test_non_string_value_raises_type_error() -> None:

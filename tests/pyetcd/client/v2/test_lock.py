@@ -580,3 +580,18 @@ async def test_failed_read_does_not_mean_that_there_is_no_leader(error: Exceptio
     cluster.before = fail_once("get", error)
     with pytest.raises(type(error)):
         await Election(cluster.client(), "e").leader()
+
+
+@pytest.mark.parametrize("ttl_seconds", [1, 100])
+@pytest.mark.parametrize("is_refreshed", [False, True])
+@virtual
+async def test_lock_and_its_key_expire_together(ttl_seconds: int, is_refreshed: bool) -> None:
+    cluster = FakeCluster()
+    lock = Lock(client := cluster.client(), "l", ttl_seconds=ttl_seconds)
+    await lock.acquire()
+    await asyncio.sleep(is_refreshed * ttl_seconds / 4 + 0.01)
+    cluster.become("hung")
+    for seconds, is_held in ((ttl_seconds - 0.02, True), (0.02, False)):
+        await asyncio.sleep(seconds)
+        assert (lock.held, bool(cluster.nodes)) == (is_held, is_held)
+    await client.close()

@@ -413,3 +413,10 @@ def test_waiters_of_one_client_each_follow_their_own_semaphore_and_limit(plain_s
         scene.call("delete", key)
         scene.site.run(0.1)
         assert [*map(len, waiters)] == expected
+
+
+def test_lock_excludes_exactly_those_of_its_own_name_however_that_is_spelled(plain_scene):
+    names = "a", "A", "/a", "a ", "ab", "b/", "c//d", "\udcff"
+    for is_free in (True, False):
+        for name in names:
+            assert bool(plain_scene.enter("lock", name)[1]) == is_free, name

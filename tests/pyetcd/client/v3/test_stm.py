@@ -367,9 +367,11 @@ def test_conditions_guard_the_commit_without_preventing_retries(client: Client) 
         stm.put("counter", str(int(found.value if found else 0) + 1))
 
     client.stm(increment, conditions=iter([is_owner]))
-    interference.append(Put("owner", "other"))
-    with pytest.raises(ConditionFailed, match="nothing was written"):
-        client.stm(increment, conditions=[is_owner])
+    for conflicts in range(3):
+        client.put("owner", "me")
+        interference += [Put("owner", "other"), *[Put("counter", "11")] * conflicts]
+        with pytest.raises(ConditionFailed, match="nothing was written"):
+            client.stm(increment, conditions=[is_owner])
     assert client.get_value("counter") == b"11"
 
 

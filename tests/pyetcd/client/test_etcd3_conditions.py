@@ -64,7 +64,7 @@ def test_conditional_puts_write_only_if_their_condition_holds(etcd, client):
         assert (kv.value, kv.lease) == ((b"mine", lease.id) if value is None else (value, 0))
         for expected in (b"", OLD, b"mine"):
             write_all(etcd.client, "k", value)
-            assert client.replace("k", expected, "mine") == (value == expected)
+            assert client.replace("k", expected, b"mine") == (value == expected)
             assert client.get("k")[0] == (b"mine" if value == expected else value)
 
 

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from pyetcd.client import Alarm, AsyncClient, Client, Refused, Unavailable
+from pyetcd.client.cleanup import cancel_all
 from pyetcd.client.endpoints import Ranked
 from pyetcd.testing import Cluster, Server
 from scripts.harness.processes import wait_for
@@ -121,11 +122,16 @@ async def test_damaged_download_leaves_the_old_backup(
 
 
 @pytest.mark.asyncio
-async def test_cancelled_download_leaves_no_file(tmp_path: Path) -> None:
+async def test_concurrent_downloads_share_no_file_and_leave_none_if_cancelled(
+    tmp_path: Path,
+) -> None:
     async with FakeMember() as member, AsyncClient(member.url) as client:
         member.fail("silent")
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(client.snapshot_save(tmp_path / "db"), 0.05)
+        member.fail("silent")
+        saves = [asyncio.create_task(client.snapshot_save(tmp_path / "db")) for _ in range(2)]
+        await asyncio.sleep(0)
+        assert len(os.listdir(tmp_path)) == 2
+        await cancel_all(saves)
     assert os.listdir(tmp_path) == []
 
 

@@ -96,7 +96,8 @@ def test_expired_holder_cannot_affect_its_successor(etcd, client, reseed):
 
 @pytest.mark.parametrize("outcome", ["event", "timeout", "compacted", "restored", "disconnected"])
 def test_waiter_acquires_a_lock_only_by_creating_its_key(etcd, client, monkeypatch, outcome):
-    def watch_once(key, _timeout, start_revision):
+    def watch_once(key, timeout, start_revision):
+        assert (timeout is None) == (outcome == "disconnected")
         assert start_revision == etcd.client.get_prefix("").revision + 1
         waits.append(key)
         if len(waits) == 2:
@@ -113,8 +114,8 @@ def test_waiter_acquires_a_lock_only_by_creating_its_key(etcd, client, monkeypat
     monkeypatch.setattr(client, "watch_once", watch_once)
     with client.lock("job") as holder:
         if outcome == "disconnected":
-            with pytest.raises(exceptions.ConnectionFailedError):
-                waiter.acquire(None)
+            with pytest.raises(exceptions.ConnectionFailedError), waiter:
+                pytest.fail("the block has run")
         else:
             assert (waiter.acquire(600), waiter.is_acquired(), len(waits)) == (True, True, 2)
 

@@ -321,6 +321,23 @@ def test_keys_and_prefixes_are_never_normalized(network):
             assert (grant.name, grant.perm) == (text, auth.Permission(auth.Type.READ, key))
 
 
+def test_failed_first_request_of_a_recipe_is_raised(network):
+    with Client(URL) as client:
+        for network.rejection in (None, Answer(403, b"", code=7, reason="permission denied")):
+            with pytest.raises((Unavailable, Refused)):
+                client.stm(lambda stm: stm.get("k"), wait_seconds=0)
+            with pytest.raises((etcd3.exceptions.ConnectionFailedError, etcd3.exceptions.RpcError)):
+                etcd3.client(URL, user="ann", password="secret")
+
+
+def test_member_object_changes_only_its_own_member(network):
+    network.responses = [cluster.MemberListResponse(members=[*map(cluster.Member, (5, 6, 7))])]
+    with etcd3.client(URL) as client:
+        _, member, _ = client.members
+        sent = [network.send(member, made).message for made in (call.update(PEERS), call.remove())]
+    assert sent == [cluster.MemberUpdateRequest(6, PEERS), cluster.MemberRemoveRequest(6)]
+
+
 def test_view_sends_a_write_once_and_only_for_its_own_keys(network):
     with Client(URL) as client:
         view = client.namespace("a/").with_deadline(60).namespace("b/")

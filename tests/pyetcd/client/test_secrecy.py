@@ -8,6 +8,7 @@ import pytest
 from pyetcd.client import AsyncClient, tls_context, v2
 from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.errors import BadSetting
+from pyetcd.client.settings import ConnectionSettings
 
 Create = Callable[..., Any]
 CLIENTS = pytest.mark.parametrize("create", [AsyncClient, v2.Client])
@@ -125,3 +126,9 @@ def test_invalid_arguments_are_rejected_when_the_client_is_created(create: Creat
         create(timeout_seconds="5")
     with pytest.raises(ValueError, match="timeout_seconds must not be negative"):
         create(timeout_seconds=-1)
+
+
+def test_no_repr_shows_the_password() -> None:
+    url = "http://ann:hush@h:1"
+    objects = AsyncClient(url), v2.Client(url), Endpoints(url).credentials
+    assert "hush" not in repr([*objects, ConnectionSettings(user="ann", password="hush")])

@@ -143,8 +143,11 @@ async def test_new_connections_use_the_latest_revocation_list(tmp_path: Path) ->
     async with member(authority.cert, authority.key, authority.ca_file) as connect:
         assert await connect(client) == "member"
         authority.write_list(7)
-        with pytest.raises(ssl.SSLCertVerificationError, match="certificate revoked"):
-            await connect(client)
+        anonymous = tls_context(ca_file=authority.ca_file, crl_file=str(authority.file))
+        anonymous.check_hostname = False
+        for context in (client, anonymous):
+            with pytest.raises(ssl.SSLCertVerificationError, match="certificate revoked"):
+                await connect(context)
 
 
 @pytest.mark.slow

@@ -51,7 +51,7 @@ class FakeCluster:
         self._expiries: dict[str, asyncio.TimerHandle] = {}
 
     def client(self) -> Client:
-        return Client(self.urls, rng=InOrder(), transport=self)
+        return Client(self.urls, username="u", password="p", rng=InOrder(), transport=self)
 
     def become(self, state: State, *urls: str) -> None:
         """Change the state of some members, or by default of all."""
@@ -82,6 +82,7 @@ class FakeCluster:
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:
+        assert headers["Authorization"] == "Basic dTpw"
         seconds = request.timeout_seconds or TIMEOUT_SECONDS
         try:
             async with asyncio.timeout(None if request.waits else seconds):

@@ -536,7 +536,6 @@ async def test_forked_child_neither_holds_nor_releases_its_parents_lock(
         with pytest.raises(RuntimeError, match="was forked"):
             await waiter
     assert ([*cluster.nodes], parents_event.is_set()) == (keys, False)
-    monkeypatch.undo()
 
 
 @pytest.mark.parametrize("failing", ["put", "get", "refresh", "delete"])

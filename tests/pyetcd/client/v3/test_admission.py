@@ -15,7 +15,7 @@ DIGITS = "2413"
 
 def test_candidate_is_blocked_by_the_nearest_older_keys_that_conflict(etcd):
     client = etcd.client
-    rules = {EXCLUSIVE: 1, SHARED: 1, up_to(2): 2, up_to(3): 3}
+    rules = {EXCLUSIVE: 1, SHARED: 1, up_to(1): 1, up_to(2): 2, up_to(3): 3}
     for tags in product(TAGS, repeat=3):
         name = "".join(tags)
         for neighbor in ("", ".done", "0"):

@@ -7,9 +7,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from pyetcd.client import LeaseLost, Refused, Unavailable
+from pyetcd.client import Delete, LeaseLost, Put, Refused, Unavailable
 from pyetcd.client.errors import Closed
-from pyetcd.client.v3.watch_connection import WatchConnection
+from pyetcd.client.v3.watch_connection import Compacted, WatchConnection
 from tests.locks.sites import NAME, ExistingLeaseProgram, GatewayProgram, V3Program, etcd_site
 
 pytestmark = pytest.mark.slow
@@ -302,6 +302,25 @@ def test_leader_is_the_oldest_candidate_whatever_its_name_and_last_update(plain_
     assert (scene.call("leader", NAME), seen) == (None, [*keys, None])
 
 
+@pytest.mark.parametrize("successors", [[], [f"{NAME}/next"]])
+def test_observer_forgets_a_leader_whose_deletion_it_missed(plain_scene, monkeypatch, successors):
+    async def miss_events(_connection):
+        monkeypatch.setattr(WatchConnection, "next", original)
+        await asyncio.sleep(1)
+        raise Compacted(1)
+
+    async def follow():
+        return [await anext(leaders) for _ in range(2)]
+
+    scene, original = plain_scene, WatchConnection.next
+    scene.call("put", f"{NAME}/first", "")
+    monkeypatch.setattr(WatchConnection, "next", miss_events)
+    _, (leaders,) = scene.enter("observe", NAME)
+    scene.call("txn", [], [Delete(f"{NAME}/first"), *(Put(key, "") for key in successors)])
+    assert scene.site.within(2, (seen := scene.program.loop.create_task(follow())).done)
+    assert [leader.key for leader in seen.result() if leader] == [f"{NAME}/first", *successors]
+
+
 def test_registration_restores_its_key_but_never_touches_that_of_a_successor(plain_scene):
     scene, key = plain_scene, f"{NAME}/web"
     task, _ = scene.enter("register", key, "v", ttl_seconds=4)
@@ -420,3 +439,10 @@ def test_lock_excludes_exactly_those_of_its_own_name_however_that_is_spelled(pla
     for is_free in (True, False):
         for name in names:
             assert bool(plain_scene.enter("lock", name)[1]) == is_free, name
+
+
+def test_holder_that_may_no_longer_delete_its_key_still_revokes_its_lease(plain_scene):
+    plain_scene.faults[LEAVE] = [denied]
+    plain_scene.attempt().release()
+    plain_scene.site.run(0.1)
+    assert (plain_scene.queue(), plain_scene.call("lease_list")) == ((), ())

@@ -64,9 +64,14 @@ def test_certificates_from_before_a_colleagues_rotation_are_replaced_silently() 
     assert (kept(folder), folder.notes, folder.state.gaps) == (set(), {}, {})
 
 
-def test_machines_pair_is_used_only_if_it_is_its_holders_latest_and_has_its_key() -> None:
+@pytest.mark.parametrize("has_ledger", [False, True])
+def test_machines_pair_is_used_only_if_it_is_its_holders_latest_and_has_its_key(
+    has_ledger: bool,
+) -> None:
     create()
     old, new = contents(CLUSTER), pull(ClusterFolder.renew)
+    if not has_ledger:  # Release 1.6 wrote none.
+        (ADMIN / "ledger.jsonl").unlink()
     others = (CLUSTER / "node2/peer.pem", NODE1 / "server.pem")
     latest, *wrong = [(new[path], new[key_file(path)]) for path in (PEER, *others)]
     wrong += [(old[PEER], old[key_file(PEER)]), (new[PEER], old[key_file(PEER)]), (b"", b"")]
@@ -79,6 +84,9 @@ def test_machines_pair_is_used_only_if_it_is_its_holders_latest_and_has_its_key(
         assert folder.credentials.recover_pair(PEER, HOLDER, *pair) == is_used
         assert ((*map(folder.draft.read, (PEER, key_file(PEER))),) == pair) == is_used
     assert len(folder.credentials.ledger.current(HOLDER, PEER.name)) == 1
+    assert not folder.draft.is_edited(key_file(PEER))
+    assert not folder.credentials.recover_pair(PEER, HOLDER, *latest)
+    assert ClusterFolder(CLUSTER).credentials.recover_pair(PEER, HOLDER, *latest)
 
 
 @pytest.mark.parametrize("supplier", ["colleague", "user", "user, who has deleted it"])
@@ -116,6 +124,7 @@ def test_merge_that_keeps_only_the_ledger_loses_no_certificate_and_readmits_nobo
     git("init", ADMIN)
     (folder := ClusterFolder(CLUSTER)).generate()
     assert ({*folder.credentials.revoked()}, folder.clients()) == ({*revoked}, [APP])
+    assert "web has been revoked, so it is taken off the list" in "".join(folder.notes)
 
 
 def test_revocation_from_another_copy_replaces_the_certificates_that_this_one_has() -> None:

@@ -71,6 +71,8 @@ class Window:
         except asyncio.CancelledError:
             if admission.done() and not admission.cancelled() and admission.exception() is None:
                 self.leave(size_bytes, answered=False)
+            else:
+                self._admit_next()  # A smaller proposal behind this one may fit.
             raise
 
     def admit(self, size_bytes: int) -> None:

@@ -128,3 +128,13 @@ async def test_clock_pauses_during_a_capture_and_while_the_loop_is_blocked(
     cast(VirtualLoop, asyncio.get_running_loop()).jump(60)
     await asyncio.sleep(1)
     assert window.now == pytest.approx(0 if is_capturing else 1.5, abs=0.1)
+
+
+@virtual
+async def test_proposal_that_fits_is_admitted_once_the_one_before_it_is_cancelled() -> None:
+    window = open_window()
+    await window.enter(1)
+    large, small = (asyncio.create_task(window.enter(size)) for size in (MAX_BYTES, 1))
+    await asyncio.sleep(0.001)
+    large.cancel()
+    await asyncio.wait_for(small, 0.001)

@@ -157,8 +157,8 @@ class Outcomes:
         if has_raised is None:
             return
         # Even a sole voter must propose its report, because servers that are added later need it.
-        if self._server_id in self.voters:
-            self._propose(REPORT_KEY + pack((command_index, self._server_id, has_raised)))
+        # A learner's report does not count, but it prompts the voters to send theirs.
+        self._propose(REPORT_KEY + pack((command_index, self._server_id, has_raised)))
         self._call_later(_RETRY_SECONDS, lambda: self._send(command_index))
 
 

@@ -169,3 +169,18 @@ def test_server_that_is_far_behind_keeps_all_reports() -> None:
 def report(command_index: int, server_id: int) -> bytes:
     """Return the data of an entry with which a server reports an exception."""
     return REPORT_KEY + pack((command_index, server_id, True))
+
+
+@pytest.mark.slow
+@virtual
+async def test_learners_have_no_say_in_whether_a_command_has_failed() -> None:
+    async with Cluster(Divider, 1) as cluster:
+        voter = cluster.servers[1]
+        for learner in (2, 3):
+            await cluster.start(learner, BadDivider)
+            await voter.add_server(learner, cluster.url(learner), votes=False)
+        await voter.propose(b"0")
+        for learner in (2, 3):
+            with pytest.raises(RaftError, match="but not on the others"):
+                await asyncio.wait_for(cluster.servers[learner].wait_closed(), 10)
+        assert await voter.propose(b"1") == 100

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from contextlib import nullcontext, suppress
 from itertools import count
 from unittest.mock import AsyncMock, Mock, patch
 
@@ -129,3 +130,46 @@ async def test_first_owners_after_a_restore_agree_on_the_first_offset(tmp_path, 
     async with Cluster(Objects, 1, backup=tmp_path / "backup") as cluster:
         tokens = await asyncio.gather(*(Lock(cluster.servers[1], name).acquire() for name in "abc"))
     assert all(0 < token - 10**15 < 100 for token in tokens)
+
+
+@pytest.mark.parametrize("timeout", [None, 1])
+@pytest.mark.parametrize("kind", [raft.OutcomeUnknown, raft.ProposalDropped, raft.Stopped])
+@virtual
+async def test_failed_acquire_keeps_its_kind_of_error_and_frees_the_lock(
+    monkeypatch, kind, timeout
+):
+    async def apply_and_fail(command: bytes, timeout: float) -> None:
+        await propose(command)
+        await asyncio.sleep(timeout)
+        raise kind("no response")
+
+    async with Cluster(Objects, 1) as cluster:
+        lock, propose = Lock(cluster.servers[1], "job"), cluster.servers[1].propose
+        monkeypatch.setattr(cluster.servers[1], "propose", apply_and_fail)
+        with pytest.raises(kind) as raised:
+            await lock.acquire(timeout)
+        assert isinstance(raised.value, raft.TimedOut) == bool(timeout and kind is not raft.Stopped)
+        monkeypatch.undo()
+        await lock.acquire(timeout=2)
+
+
+@pytest.mark.parametrize("delay", [1, 3, 6])
+@virtual
+async def test_acquire_with_a_late_response_returns_only_with_half_a_lease_left(monkeypatch, delay):
+    async def respond_late(command: bytes, timeout: float) -> object:
+        monkeypatch.undo()
+        result = await server.propose(command)
+        await asyncio.sleep(delay)
+        with suppress(raft.TimedOut):
+            await rival.acquire(timeout=0)
+        return result
+
+    async with Cluster(Objects, 1) as cluster:
+        server = await cluster.leader()
+        lock, rival = Lock(server, "job", seconds=4), Lock(server, "job")
+        monkeypatch.setattr(server, "propose", respond_late)
+        with pytest.raises(raft.TimedOut) if delay > 4 else nullcontext():
+            await lock.acquire(timeout=9)
+        await cluster.stop(1)
+        await asyncio.sleep(2)
+        assert (lock.is_held, rival.is_held) == (delay < 4, delay > 4)

@@ -8,6 +8,7 @@ import sys
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -641,3 +642,23 @@ def test_compare_and_set_writes_only_over_an_equal_value() -> None:
             has_set = apply(objects, 2, 0, "compare_and_set", "name", "key", expected, "7")
             assert has_set == (stored is wanted)
             assert apply(objects, 3, 0, "pop", "name", "key") == ("7" if has_set else current)
+
+
+@pytest.mark.slow
+@virtual
+async def test_no_server_that_is_cut_off_reads_from_its_own_copy() -> None:
+    async with Cluster(Objects, 2) as cluster:
+        reads = []
+        for server in cluster.servers.values():
+            values, jobs, count = Dict(server, "d"), Queue(server, "q"), Counter(server, "c")
+            await asyncio.gather(values.set("key", 1), count.add())
+            reads += [values.keys, values.copy, jobs.size, jobs.take, count.get]
+            reads += [partial(values.get, "key"), partial(values.pop, "missing")]
+            reads += [
+                partial(values.setdefault, "key", 2),
+                partial(values.compare_and_set, "key", 2, 3),
+            ]
+        await asyncio.gather(*(read() for read in reads))
+        cluster.partition([1])
+        for result in await asyncio.gather(*(read() for read in reads), return_exceptions=True):
+            assert isinstance(result, raft.RaftError)

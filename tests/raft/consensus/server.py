@@ -6,7 +6,7 @@ from typing import Any
 from raft.consensus.config import CoreConfig
 from raft.lab.server import FIRST_HARD_STATE, LabServer, bootstrap_disk
 from raft.messages import AppendResponse, Envelope, PreVoteResponse, VoteResponse
-from raft.types import NORMAL, Entry, HardState
+from raft.types import NORMAL, Configuration, Entry, HardState, SnapshotMeta
 
 _QUIET = logging.Logger("quiet", logging.CRITICAL)
 
@@ -17,10 +17,16 @@ def make_server(
     voters: tuple[int, ...] = (1, 2, 3),
     terms: tuple[int, ...] = (1,),
     hard_state: HardState = FIRST_HARD_STATE,
+    configuration: Configuration | None = None,
     **options: int,
 ) -> LabServer:
-    """Return a server with entries of these terms. The first entry adds the voters."""
+    """Return a server with entries of these terms. The first entry adds the voters.
+
+    With `configuration`, a snapshot takes the place of that entry.
+    """
     disk = bootstrap_disk(voters)
+    if configuration is not None:
+        disk.save(SnapshotMeta(1, 1, configuration), ())
     for index, term in enumerate(terms[1:], 2):
         disk.entries.append(Entry(index, term, NORMAL, b"given"))
     # The term is not lower than that of any entry.

@@ -91,7 +91,8 @@ def test_bound_counts_from_when_the_confirmed_read_began() -> None:
     assert bound.get() is None
     bound.confirm(2, 5_000)
     assert bound.get() == 5_020
-    bound.confirm(1, 4_000)
+    for context in (1, 2):
+        bound.confirm(context, 4_000)
     moment += 10
     assert bound.get() == 5_030
     bound.confirm(3, 0)

@@ -1,12 +1,24 @@
 """Membership changes in a running cluster (thesis chapter 4)."""
 
+from contextlib import suppress
+from itertools import product
+
 import pytest
 
 from raft.consensus.leader import MAX_LEARNER_LAG
 from raft.errors import ProposalDropped
 from raft.membership import ADD_LEARNER, ADD_VOTER, REMOVE, Change, ConfigChange, encode_change
-from raft.messages import Append, AppendResponse, HeartbeatResponse, TimeoutNow, VoteResponse
-from raft.types import CONFIG, Configuration, Entry
+from raft.messages import (
+    Append,
+    AppendReject,
+    AppendResponse,
+    Envelope,
+    HeartbeatResponse,
+    Propose,
+    TimeoutNow,
+    VoteResponse,
+)
+from raft.types import CONFIG, NORMAL, Configuration, Entry
 from tests.raft.consensus.server import LabServer, make_followed_leader, make_leader, make_server
 
 
@@ -48,13 +60,38 @@ def test_smaller_quorum_commits_waiting_entries() -> None:
     assert leader.core.log.commit_index == 4
 
 
-def test_learner_does_not_count_for_commits() -> None:
-    leader = make_followed_leader((1, 2))
-    propose(leader, make_change((ADD_LEARNER, 3)))
-    acknowledge(leader, 2)
-    leader.do(lambda core: core.propose(b"a"))
-    acknowledge(leader, 3)
-    assert leader.core.log.commit_index == 3
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_change_needs_no_other_one_pending_and_only_its_new_voters_caught_up(
+    is_forwarded: bool,
+) -> None:
+    for promoted, behind, needs_snapshot, is_pending in product(
+        [{3}, {4}, {3, 4}], (3, 4), (False, True), (False, True)
+    ):
+        leader = make_leader(configuration=Configuration((1, 2), learners=(3, 4)))
+        acknowledge(leader, *{2, 3, 4} - {behind})
+        if needs_snapshot:
+            leader.receive(behind, AppendReject(1, 0, 0))
+        if is_pending:
+            propose(leader, make_change((ADD_LEARNER, 5)))
+        change = make_change(*((ADD_VOTER, learner) for learner in promoted))
+        before = leader.core.log.last_index
+        if is_forwarded:
+            leader.receive(2, Propose([(CONFIG, encode_change(change))] * 2))
+        else:
+            with suppress(ProposalDropped):
+                propose(leader, change)
+        assert leader.core.log.last_index - before == (behind not in promoted and not is_pending)
+
+
+@pytest.mark.parametrize("position", [2, 3, 4, 5])
+def test_server_campaigns_unless_a_committed_change_is_not_applied_yet(position: int) -> None:
+    entries = [Entry(index, 1, NORMAL, b"a") for index in range(2, 6)]
+    entries[position - 2] = Entry(position, 1, CONFIG, encode_change(make_change((ADD_VOTER, 4))))
+    server = make_server()
+    server.receive(2, Append(1, 1, 2, entries))
+    server.core.step(Envelope(2, 1, 1, Append(5, 1, 4, [])))
+    server.core.campaign()
+    assert server.core.role == ("follower" if position in (3, 4) else "pre_candidate")
 
 
 @pytest.mark.slow

@@ -70,10 +70,13 @@ def test_request_from_another_term_gets_no_read_index(term: int, role: str) -> N
     assert (leader.run(), leader.core.role) == ([], role)
 
 
-def test_follower_read_on_a_new_leader_is_confirmed_by_its_first_commit() -> None:
+def test_follower_reads_on_a_new_leader_are_confirmed_by_its_first_commit() -> None:
     leader = make_leader(terms=(1, 1, 1))
-    assert leader.receive(2, ReadIndex(7)) == []
-    assert Envelope(1, 2, 2, ReadIndexResponse(7, 4)) in leader.receive(3, AppendResponse(4))
+    for follower in (2, 3):
+        assert leader.receive(follower, ReadIndex(7)) == []
+    sent = leader.receive(3, AppendResponse(4))
+    for follower in (2, 3):
+        assert Envelope(1, follower, 2, ReadIndexResponse(7, 4)) in sent
 
 
 def test_read_on_a_new_leader_waits_for_its_first_commit() -> None:

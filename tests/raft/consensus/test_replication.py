@@ -301,3 +301,11 @@ def test_leader_returns_only_the_forwarded_proposals_that_it_rejects() -> None:
         ProposeReject("kind 1 cannot be applied", [(NORMAL, b"bad")]),
     ]
     assert [entry.data for entry in leader.core.log.slice(3, 999)] == [b"a", b"b"]
+
+
+def test_commit_that_the_leaders_own_write_completes_is_announced_at_once() -> None:
+    leader = make_followed_leader((1, 2))
+    leader.holds_writes = True
+    leader.do(lambda core: core.propose(b"a"))
+    assert leader.receive(2, AppendResponse(3)) == []
+    assert [sent.message.commit for sent in leader.finish_write()] == [3]

@@ -2,6 +2,7 @@
 
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -122,3 +123,15 @@ async def test_snapshot_of_another_program_is_not_a_backup(tmp_path: Path) -> No
             await cluster.start(
                 1, founders={1: cluster.url(1)}, backup=storage.snapshot_path / name
             )
+
+
+@virtual
+async def test_failed_backup_keeps_the_previous_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (path := tmp_path / "backup").write_bytes(b"previous")
+    async with Cluster(Objects, 1) as cluster:
+        monkeypatch.setattr(DiskFiles, "flush", Mock(side_effect=OSError("the disk is full")))
+        with pytest.raises(OSError, match="the disk is full"):
+            await cluster.servers[1].save_snapshot(path)
+    assert path.read_bytes() == b"previous"

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from contextlib import nullcontext
+from itertools import product
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -11,6 +12,7 @@ import pytest
 from raft import (
     InvalidRequest,
     MemberRemoved,
+    OutcomeUnknown,
     PeerRejected,
     ProposalDropped,
     RaftError,
@@ -454,3 +456,82 @@ async def test_learner_can_be_removed_through_a_server_that_sees_no_majority(
         )
         await caller.remove_server(4)
         assert 4 not in caller.urls
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_lagging", [False, True])
+@pytest.mark.parametrize(("first", "second"), [*product(["learner", "voter", "removed"], repeat=2)])
+@virtual
+async def test_role_only_advances_even_through_a_server_that_has_missed_a_change(
+    first: str, second: str, is_lagging: bool
+) -> None:
+    async def make(role: str, caller: Server[int]) -> None:
+        if role == "removed":
+            await caller.remove_server(4)
+        else:
+            await caller.add_server(4, cluster.url(4), votes=role == "voter")
+
+    final = max(first, second, key=["learner", "voter", "removed"].index)
+    async with Cluster(Counter) as cluster:
+        leader = await cluster.leader()
+        follower = cluster.servers[leader.server_id % 3 + 1]
+        await cluster.start(4)
+        cluster.partition([follower.server_id] * is_lagging)
+        for role in ("learner", first):
+            await make(role, leader)
+        cluster.heal()
+        with nullcontext() if second == final else pytest.raises(InvalidRequest):
+            await make(second, follower)
+        peer = leader.status().servers.get(4)
+        assert ("removed" if peer is None else "voter" if peer.votes else "learner") == final
+
+
+@pytest.mark.slow
+@virtual
+async def test_promotion_that_a_removal_overtakes_does_not_bring_the_server_back() -> None:
+    async with Cluster(Counter, 1) as cluster:
+        server = cluster.servers[1]
+        await cluster.start(2)
+        await server.add_server(2, cluster.url(2), votes=False)
+        with pytest.raises(InvalidRequest, match="its ID cannot be used again"):
+            await asyncio.gather(server.remove_server(2), server.add_server(2, cluster.url(2)))
+        assert await server.propose(b"1") == 1
+
+
+@pytest.mark.slow
+@virtual
+async def test_server_does_not_report_its_own_removal_before_it_is_committed() -> None:
+    async with Cluster(Counter) as cluster:
+        await cluster.servers[1].propose(b"1")
+        await asyncio.sleep(1)
+        for server_id in cluster.servers:
+            cluster.slow_down_disk(server_id, 1)
+        with pytest.raises(OutcomeUnknown):
+            await cluster.servers[1].remove_server(1, timeout=0.5)
+
+
+@pytest.mark.slow
+@virtual
+async def test_rejected_server_does_not_take_over_the_url_of_its_id() -> None:
+    async with Cluster(Counter) as cluster:
+        await asyncio.sleep(5)
+        lose_directory(cluster, 3)
+        await asyncio.sleep(5)
+        await cluster.start(3, url="http://server3:7002")
+        await asyncio.sleep(5)
+        assert cluster.servers[1].urls[3] == cluster.url(3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("votes", [False, True])
+@virtual
+async def test_url_of_a_stopped_server_can_be_changed_in_advance(votes: bool) -> None:
+    async with Cluster(Counter, 2) as cluster:
+        server, url = cluster.servers[1], "http://server3:7002"
+        await cluster.start(3)
+        await server.add_server(3, cluster.url(3), votes=votes)
+        await cluster.stop(3)
+        await asyncio.sleep(1)
+        with nullcontext() if votes else pytest.raises(TimedOut, match="has not caught up"):
+            await server.add_server(3, url, votes=votes, timeout=1)
+        assert (server.urls[3], server.status().servers[3].votes) == (url, votes)

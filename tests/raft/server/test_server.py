@@ -22,6 +22,7 @@ from raft.transport import MemberRemoved
 from scripts.harness.processes import free_port
 from scripts.harness.releases import ROOT
 from tests.raft.server import applications
+from tests.raft.server.applications import Counter
 from tests.raft.server.server_cluster import Cluster, running
 from tests.support.polling import until
 
@@ -171,13 +172,12 @@ async def test_start_after_crash_during_first_start_creates_cluster(tmp_path: Pa
 @pytest.mark.asyncio
 async def test_start_with_directory_of_another_server_is_refused(tmp_path: Path) -> None:
     """It would forget the votes of its own ID."""
-    async with running(tmp_path, 1):
+    url = Cluster(tmp_path).urls[1]
+    async with Server(12, Counter(), tmp_path, url):
         pass
-    (tmp_path / "1").rename(tmp_path / "2")
-    cluster = Cluster(tmp_path)
-    for _ in range(2):
-        with pytest.raises(RaftError, match="2 belongs to server 1, not to server 2"):
-            await cluster.start(2)
+    for other in (1, 2, 123):
+        with pytest.raises(RaftError, match=f"belongs to server 12, not to server {other}"):
+            await Server(other, Counter(), tmp_path, url).start()
 
 
 @pytest.mark.asyncio

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import shutil
 import ssl
+from functools import partial
 from itertools import product
 from pathlib import Path
 from unittest.mock import Mock
@@ -112,8 +113,17 @@ def test_unusable_certificates_are_refused(tmp_path: Path) -> None:
     ):
         with pytest.raises(InvalidRequest, match=text):
             Server(1, Counter(), tmp_path, "https://127.0.0.1:7001", tls=wrong)
+
+
+@virtual
+async def test_server_with_certificates_accepts_no_url_without_tls(tmp_path: Path) -> None:
+    create = partial(Server, 1, Counter(), tmp_path, tls=issue(trustme.CA(), tmp_path))
+    plain, secure = "http://127.0.0.1:7001", "https://127.0.0.1:7002"
+    for url, founders in ((plain, {}), (secure, {1: plain}), (secure, {1: secure, 2: plain})):
+        with pytest.raises(InvalidRequest, match="use https"):
+            create(url, founders=founders)
     with pytest.raises(InvalidRequest, match="use https"):
-        Server(1, Counter(), tmp_path, "http://127.0.0.1:7001", tls=tls)
+        await create(secure).add_server(2, plain)
 
 
 @pytest.mark.slow

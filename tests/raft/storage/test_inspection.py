@@ -21,6 +21,7 @@ from raft import (
     truncate_log,
 )
 from raft.storage.wal import SPARE
+from tests.raft.storage.crash_files import RecordingFiles
 
 # So small that a few entries fill a segment.
 SEGMENT_BYTES = 8192
@@ -129,7 +130,7 @@ def test_inspection_reports_damaged_and_incomplete_snapshots(storage: StorageCon
     assert [left.name for left in found.unfinished] == ["1.snap.tmp"]
 
 
-@pytest.mark.parametrize("index", [2, 5, 9])
+@pytest.mark.parametrize("index", [1, 2, 5, 9])
 def test_cut_truncates_log_before_damage_and_copies_the_rest(
     storage: StorageConfig, tmp_path: Path, index: int
 ) -> None:
@@ -198,3 +199,24 @@ def test_cut_keeps_the_beginning_of_an_incomplete_file(
     assert found.damage is not None
     truncate_log(storage, found.damage, tmp_path / "aside")
     assert indexes(inspect_storage(storage)) == list(range(1, 9))
+
+
+def test_cut_flushes_private_copies_first_and_never_leaves_a_gap(
+    storage: StorageConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fill(storage)
+    first, second, third = sorted(storage.wal_path.glob("*.wal"))
+    flip(first, entry(2).data)
+    files, aside = RecordingFiles(), tmp_path / "new" / "aside"
+    monkeypatch.setattr("raft.storage.inspection.DiskFiles", lambda: files)
+    truncate_log(storage, inspect_storage(storage).damage, aside)
+    assert [name for name, *_ in files.operations[:9]] == ["create", "write", "flush"] * 3
+    flush_log = "flush_directory", storage.wal_path
+    assert files.operations[9:14] == [
+        ("flush_directory", aside),
+        ("remove", third),
+        flush_log,
+        ("remove", second),
+        flush_log,
+    ]
+    assert aside.stat().st_mode & 0o777 == 0o700

@@ -7,10 +7,13 @@ import stat
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
+from itertools import product
 from pathlib import Path
 
 import pytest
 
+from raft import DirectoryOutdated
 from raft.errors import UnknownFormat
 from raft.interfaces import Recovered, Write
 from raft.membership import ADD_VOTER, Change, ConfigChange, decode_change
@@ -187,13 +190,55 @@ def test_snapshot_of_another_version_is_rejected_and_left_unchanged(
     assert contents(tmp_path) == before
 
 
-def test_create_fails_if_an_etcd_database_exists(tmp_path: Path) -> None:
-    where = config(tmp_path)
-    where.snapshot_path.mkdir(parents=True)
-    (where.snapshot_path / "db").touch()
-    with pytest.raises(DirectoryNotNew, match="already contains a server's data"):
-        DiskStorage.create(where, b"")
-    assert not where.wal_path.exists()
+@pytest.mark.parametrize("name", ["0.snap", "db", "2.snap.tmp"])
+def test_create_accepts_only_temporary_files_and_subdirectories(name: str) -> None:
+    """etcd's database is named db."""
+    disk, where = SimulatedDisk(random.Random(1), Path("/disk")), config(Path("/disk"))
+    for path in (where.directory, where.snapshot_path.parent, where.snapshot_path):
+        disk.make_directory(path)
+    disk.make_directory(where.snapshot_path / "0.1")
+    disk.create(where.snapshot_path / name)
+    with suppress(DirectoryNotNew):
+        DiskStorage.create(where, b"", disk)
+    assert disk.is_directory(where.wal_path) == name.endswith(".tmp")
+
+
+def test_outdated_mark_and_its_removal_survive_a_power_failure() -> None:
+    for seed in range(5):
+        disk, where = SimulatedDisk(random.Random(seed), Path("/disk")), config(Path("/disk"))
+        DiskStorage.create(where, b"", disk).record_log_lost()
+        for _ in range(2):
+            disk.lose_power()
+            with pytest.raises(DirectoryOutdated):
+                DiskStorage.open(where, disk)
+        assert DiskStorage.clear_outdated(where, disk)
+        disk.lose_power()
+        DiskStorage.open(where, disk)
+
+
+def test_refused_second_server_leaves_the_files_of_the_first_alone(
+    storage: DiskStorage, tmp_path: Path
+) -> None:
+    writer = storage.begin_snapshot(meta(1, 1))
+    before = contents(tmp_path)
+    with pytest.raises(DirectoryInUse):
+        DiskStorage.open(config(tmp_path))
+    with pytest.raises(DirectoryNotNew):
+        DiskStorage.create(config(tmp_path), b"")
+    assert contents(tmp_path) == before
+    writer.abort()
+
+
+def test_create_does_not_replace_a_log_that_appears_before_it_has_the_lock(tmp_path: Path) -> None:
+    class Overtaken(UnflushedFiles):
+        def lock(self, path: Path) -> int:
+            if not DiskStorage.exists(config(tmp_path)):
+                DiskStorage.create(config(tmp_path), b"first", UnflushedFiles()).close()
+            return super().lock(path)
+
+    with pytest.raises(DirectoryNotNew):
+        DiskStorage.create(config(tmp_path), b"second", Overtaken())
+    assert inspect_storage(config(tmp_path)).metadata == b"first"
 
 
 # -------------------------------------------------------------------------------------- the lock
@@ -354,51 +399,43 @@ def test_snapshot_can_be_copied_to_other_server(storage: DiskStorage, tmp_path: 
 # ----------------------------------------------------------------------------------------- purge
 
 
-def test_release_removes_unneeded_files_beyond_the_retention_limits(tmp_path: Path) -> None:
-    where = config(tmp_path, max_wals=2, max_snapshots=3)
-    storage = DiskStorage.create(where, b"", UnflushedFiles())
-    for i in range(1, 200, 10):
-        storage.write_blocking(write(HardState(1, 1, i), entries(i, i + 9, 1, size=400)))
-    wals = sorted((tmp_path / "data/member/wal").glob("*.wal"))
-    for raft_index in (10, 20, 30, 40):
-        save(storage, meta(raft_index, 1), [b"state"])
-    storage.release(meta(40, 1))
-    kept = sorted((tmp_path / "data/member/wal").glob("*.wal"))
-    assert kept == wals[-len(kept) :]
-    assert 2 < len(kept) < len(wals)
-    assert int(kept[0].stem[17:], 16) <= 41 < int(kept[1].stem[17:], 16)
-    save(storage, meta(191, 1), [b"state"])
-    storage.release(meta(191, 1))
-    assert sorted((tmp_path / "data/member/wal").glob("*.wal")) == wals[-2:]
-    snapshots = sorted(
-        int(path.stem[17:], 16) for path in (tmp_path / "data/member/snap").glob("*.snap")
-    )
-    assert snapshots == [30, 40, 191]
-    assert reopen(storage, tmp_path).entries == entries(192, 200, 1, size=400)
-
-
 def test_release_keeps_old_snapshots_only_up_to_a_size(tmp_path: Path) -> None:
     where = config(tmp_path)
-    where.max_old_snapshot_bytes = 2500
     storage = DiskStorage.create(where, b"", UnflushedFiles())
     for raft_index, size in (10, 10), (20, 1000), (30, 1000), (40, 1000), (50, 9000):
         save(storage, meta(raft_index, 1), [bytes(size)])
+    where.max_old_snapshot_bytes = 2 * len(b"".join(storage.open_snapshot(meta(40, 1))))
     storage.release(meta(50, 1))
     storage.close()
     kept = sorted(int(path.stem[17:], 16) for path in where.snapshot_path.glob("*.snap"))
     assert kept == [30, 40, 50]
 
 
-def test_release_without_limits_removes_nothing(tmp_path: Path) -> None:
-    where = config(tmp_path, max_wals=0, max_snapshots=0)
-    storage = DiskStorage.create(where, b"", UnflushedFiles())
-    for i in range(1, 100, 10):
-        storage.write_blocking(write(HardState(1, 1, i), entries(i, i + 9, 1, size=400)))
-        save(storage, meta(i, 1), [b"state"])
-    before = sorted((tmp_path / "data").rglob("*"))
-    storage.release(meta(91, 1))
-    assert sorted((tmp_path / "data").rglob("*")) == before
-    storage.close()
+@pytest.mark.slow
+@pytest.mark.parametrize("is_full", [False, True])
+def test_release_durably_removes_exactly_the_unneeded_files_beyond_the_limits(
+    is_full: bool,
+) -> None:
+    """Each entry has a log file and a snapshot. A full disk lowers every limit but 0 to 1."""
+    for max_wals, max_snapshots, released in product((0, 1, 3), (0, 1, 3), range(1, 6)):
+        disk = SimulatedDisk(random.Random(released), Path("/disk"))
+        where = config(Path("/disk"), max_wals, max_snapshots)
+        storage = DiskStorage.create(where, b"", disk)
+        for index in range(1, 6):
+            storage.write_blocking(write(HardState(1, 1, index), entries(index, index, 1, 10_000)))
+            save(storage, meta(index, 1), [b"state"])
+        storage.release(meta(released, 1))
+        if is_full:
+            disk.is_full = True
+            storage.make_room()
+        disk.lose_power()
+        for directory, limit, first_needed in (
+            (where.wal_path, max_wals, released + 1),
+            (where.snapshot_path, max_snapshots, released),
+        ):
+            paths = [path for path in disk.list_directory(directory) if "-" in path.name]
+            kept = {*range(first_needed, 6), *range(1, 6)[-(min(limit, 1) if is_full else limit) :]}
+            assert {int(path.stem[17:], 16) for path in paths} == kept, (limit, released)
 
 
 def test_full_disk_keeps_only_files_that_a_restart_needs() -> None:

@@ -56,6 +56,18 @@ async def test_closed_connections_do_not_accumulate() -> None:
 
 
 @virtual
+async def test_every_invalid_connection_is_closed_however_many_there_are() -> None:
+    for count in (0, 1, 2, 17, 101, 250):
+        transports, added = OpenTransports(), [Transport() for _ in range(count)]
+        for transport in added:
+            transports.add(transport)
+        invalid = set(added[::2])
+        transports.close_if(invalid.__contains__)
+        await asyncio.sleep(SPREAD_SECONDS)
+        assert set(filter(Transport.is_closing, added)) == invalid
+
+
+@virtual
 async def test_connection_that_closes_before_its_turn_is_not_examined() -> None:
     """It has lost its certificate, and the resulting error would leave the others open."""
     transports, examined = OpenTransports(), []

@@ -5,10 +5,13 @@ import logging
 import random
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
 from raft.codec import encode_envelopes
+from raft.transport import Transport
 from raft.transport.handshake import ACCEPTED, MAGIC, REJECTED, REMOVED, MemberRemoved
 from raft.transport.transport import MAX_UNKNOWN_PEERS
 from tests.raft.transport.conftest import Run
@@ -275,3 +278,51 @@ async def test_message_on_an_outgoing_stream_closes_it() -> None:
         a.transport.add_peer(3, [url])
         await until(lambda: a.unreachable)
         assert a.envelopes == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "purpose",
+    [
+        {},
+        {"snapshot": encode_envelopes([install(3, 2)])},
+        {"relay_to": 1},
+        {"relayed_by": 1},
+        {"text": "question"},
+    ],
+    ids=lambda fields: "".join(fields) or "messages",
+)
+@pytest.mark.parametrize(
+    "flaw", ["", "cluster", "recipient", "twin", "objection", "removed", "old"]
+)
+@virtual
+async def test_every_kind_of_connection_passes_every_check(
+    monkeypatch: pytest.MonkeyPatch, purpose: dict, flaw: str
+) -> None:
+    """An earlier connection from the same sender, which is still open, makes no difference."""
+    objection, other_clusters = Mock(return_value=""), []
+    transport = partial(
+        Transport,
+        find_objection=objection,
+        answer_question=lambda said: "answer" * (said.text == "question"),
+        on_other_cluster=other_clusters.append,
+    )
+    monkeypatch.setattr("tests.raft.transport.members.Transport", transport)
+    flaws = {
+        "cluster": {"cluster_id": 7},
+        "recipient": {"recipient": 1},
+        "twin": {"peer_urls": ("http://copy:1",)},
+        "old": {"newest": 2},
+    }
+    said = hello(sender=3)._replace(**purpose, **flaws.get(flaw, {}))
+    a, b = Member(1), Member(2)
+    async with cluster(a, b), connection(b, greeting(hello(sender=3))):
+        b.transport.add_peer(3, [])
+        b.transport.require_version(3)
+        await asyncio.sleep(0.5)
+        objection.return_value = "no" * (flaw == "objection")
+        b.transport.mark_removed([8, 3, 9] * (flaw == "removed"))
+        async with connection(b, greeting(said)) as (reader, _):
+            code, _ = await read_answer(reader)
+    assert code == {"": ACCEPTED, "removed": REMOVED}.get(flaw, REJECTED)
+    assert len(other_clusters) == (flaw == "cluster")

@@ -345,7 +345,7 @@ async def test_relay_rejects_unknown_servers_other_clusters_and_removed_members(
 
 
 @virtual
-async def test_relay_opens_no_tunnel_to_a_url_that_an_unknown_server_advertised() -> None:
+async def test_relay_opens_no_tunnel_to_or_from_a_connected_server_that_is_no_member() -> None:
     network, everyone = members()
     a, b, unknown = everyone
     async with cluster(*everyone, connect=False):
@@ -358,6 +358,9 @@ async def test_relay_opens_no_tunnel_to_a_url_that_an_unknown_server_advertised(
         assert b.transport.is_connected(3)
         with pytest.raises(OSError, match="cannot reach server 3"):
             await ask_for_tunnel(network, b, 1, 3)
+        request = hello(3, 2)._replace(relay_to=1, peer_urls=(unknown.url,))
+        with pytest.raises(OSError, match="does not know server 3"):
+            await dial(b.url, request, tls=None, network=Host(network, 3))
 
 
 @pytest.mark.slow

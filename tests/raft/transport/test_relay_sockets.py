@@ -117,3 +117,19 @@ def test_relay_cannot_turn_tls_off(run: Run, tmp_path: Path) -> None:
                 await dial_through(a.transport._local, Via(2, b.url), hello(1, 3), [expected])
 
     run(scenario())
+
+
+@pytest.mark.slow
+def test_certificate_in_a_tunnel_must_name_the_host_that_the_sender_expects(
+    run: Run, tmp_path: Path
+) -> None:
+    async def scenario() -> None:
+        a, b, c = (Member(id_, tuning=QUICK, **secure(tmp_path)) for id_ in (1, 2, 3))
+        async with cluster(a, b, c, connect=False):
+            b.add(a, c)
+            await until(lambda: 3 in b.transport._relay_targets())
+            other = c.url.replace("127.0.0.1", "localhost")
+            with pytest.raises(OSError, match="not valid for 'localhost'"):
+                await dial_through(a.transport._local, Via(2, b.url), hello(1, 3), [other])
+
+    run(scenario())

@@ -11,6 +11,8 @@ import pytest
 
 from raft.transport.connection import greet
 from raft.transport.handshake import ACCEPTED, UNAVAILABLE
+from raft.transport.open_tls import TrackedTls
+from scripts.harness.processes import free_port
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import (
     QUICK,
@@ -173,7 +175,7 @@ def test_member_listens_with_and_without_tls(run: Run, pem: Path) -> None:
         a, b = Member(1, client_tls=client), Member(2, client_tls=client)
         c = Member(3, server_tls=server)
         async with cluster(a, b, connect=False):
-            plain = ("localhost", 0)
+            plain = ("127.0.0.1", free_port())
             secure = ("127.0.0.1", 0)
             c.addresses = await c.transport.start([secure, plain], plain=[plain])
             ports = [port for _, port in c.addresses]
@@ -181,5 +183,22 @@ def test_member_listens_with_and_without_tls(run: Run, pem: Path) -> None:
                 dialer.transport.add_peer(3, [f"{scheme}://127.0.0.1:{port}"])
                 await dialer.reach(c)
             await c.transport.stop()
+
+    run(scenario())
+
+
+def test_both_ends_of_a_connection_are_tracked(run: Run, pem: Path) -> None:
+    """Otherwise, one of them could not close it when it stops trusting the other."""
+    sides: set[bool] = set()
+
+    class Tracked(TrackedTls):
+        def on_open(self, transport: asyncio.Transport) -> None:
+            sides.add(self.server_side)
+
+    async def scenario() -> None:
+        server, client = contexts(pem, trust=True)
+        server.sslobject_class = client.sslobject_class = Tracked
+        async with cluster(*(Member(id_, server_tls=server, client_tls=client) for id_ in (1, 2))):
+            assert sides == {False, True}
 
     run(scenario())

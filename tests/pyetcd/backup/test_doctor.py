@@ -31,6 +31,8 @@ from raft import (
     SnapshotMeta,
     StorageConfig,
     Write,
+    inspect_storage,
+    truncate_log,
 )
 
 ME = Member(0xA1, "infra0", ("http://a:1",))
@@ -281,3 +283,16 @@ def test_log_of_a_newer_release_is_not_reported_as_damaged(data_dir: Path) -> No
     finding = worst(examine(data_dir))
     assert "has format version 99" in finding.text
     assert not finding.advice
+
+
+@pytest.mark.slow
+def test_member_cannot_start_while_its_log_is_truncated(
+    data_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def truncate(storage: StorageConfig, *arguments: object) -> list[Path]:
+        assert inspect_storage(storage).in_use
+        return truncate_log(storage, *arguments)
+
+    monkeypatch.setattr("raft.truncate_log", truncate)
+    spoil(data_dir, b"value-2")
+    assert repair(data_dir).is_healthy

@@ -1,7 +1,13 @@
 """The data of etcd is read completely, and damaged files are refused."""
 
 import fcntl
+import json
+import struct
+import sys
 from base64 import b64encode
+from collections.abc import Iterator
+from functools import partial
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -10,12 +16,17 @@ from crc32c import crc32c
 from pyetcd.backup.etcd.files import read_data_dir
 from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.protocol.messages.auth_service import (
+    AuthDisableRequest,
     AuthEnableRequest,
     AuthRoleAddRequest,
+    AuthRoleDeleteRequest,
     AuthRoleGrantPermissionRequest,
+    AuthRoleRevokePermissionRequest,
     AuthUserAddRequest,
     AuthUserChangePasswordRequest,
+    AuthUserDeleteRequest,
     AuthUserGrantRoleRequest,
+    AuthUserRevokeRoleRequest,
 )
 from pyetcd.protocol.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
 from pyetcd.protocol.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
@@ -49,6 +60,23 @@ from tests.pyetcd.backup.etcd_files import (
 SECOND = 10**9
 # 2026-01-01
 TIME = 1_767_225_600 * SECOND
+# Python omits this constant if it was built with old headers.
+F_OFD_SETLK = 37
+HASHED = b64encode(b"$2a$").decode()
+WRITE_A = Permission(Type.WRITE, b"a", b"b")
+# Anna may write the keys that start with a. Each key has a lease of its own.
+SECURED = [
+    LoggedRequest(auth_user_add=AuthUserAddRequest("root", hashedPassword=HASHED)),
+    LoggedRequest(auth_user_grant_role=AuthUserGrantRoleRequest("root", "root")),
+    LoggedRequest(auth_user_add=AuthUserAddRequest("anna", hashedPassword=HASHED)),
+    LoggedRequest(auth_role_add=AuthRoleAddRequest("writer")),
+    LoggedRequest(auth_role_grant_permission=AuthRoleGrantPermissionRequest("writer", WRITE_A)),
+    LoggedRequest(auth_user_grant_role=AuthUserGrantRoleRequest("anna", "writer")),
+    *(LoggedRequest(lease_grant=LeaseGrantRequest(60, ord(key))) for key in "ab"),
+    *(LoggedRequest(put=PutRequest(key, lease=ord(key)).encode()) for key in (b"a", b"b")),
+    LoggedRequest(auth_enable=AuthEnableRequest()),
+]
+AUTH_REVISION = 7
 
 
 def values(state: V2State) -> dict[str, tuple[str | None, int]]:
@@ -111,7 +139,6 @@ def test_etcd_2_requests_are_applied(tmp_path: Path) -> None:
 
 def test_etcd_3_requests_are_applied(tmp_path: Path) -> None:
     """The database of a killed member lags behind its log."""
-    hashed = b64encode(b"$2a$").decode()
     role = Permission(Type.READ, b"a", b"b")
     requests = [
         LoggedRequest(put=PutRequest(b"saved", b"old").encode()),
@@ -123,7 +150,7 @@ def test_etcd_3_requests_are_applied(tmp_path: Path) -> None:
         LoggedRequest(lease_grant=LeaseGrantRequest(60, 9)),
         LoggedRequest(lease_revoke=LeaseRevokeRequest(9)),
         LoggedRequest(compaction=CompactionRequest(4)),
-        LoggedRequest(auth_user_add=AuthUserAddRequest("root", hashedPassword=hashed)),
+        LoggedRequest(auth_user_add=AuthUserAddRequest("root", hashedPassword=HASHED)),
         LoggedRequest(auth_user_grant_role=AuthUserGrantRoleRequest("root", "root")),
         LoggedRequest(auth_user_add=AuthUserAddRequest("tls", options=UserAddOptions(True))),
         LoggedRequest(auth_role_add=AuthRoleAddRequest("reader")),
@@ -172,35 +199,119 @@ def test_request_that_etcd_cannot_have_accepted_is_refused(tmp_path: Path) -> No
         read_data_dir(tmp_path)
 
 
-def test_requests_without_permission_are_skipped(tmp_path: Path) -> None:
-    """etcd checks the permission again when it executes a request of its log."""
-    hashed = b64encode(b"$2a$").decode()
-    writer = Permission(Type.WRITE, b"a", b"")
-    changes = [
-        LoggedRequest(auth_user_add=AuthUserAddRequest("root", hashedPassword=hashed)),
-        LoggedRequest(auth_user_grant_role=AuthUserGrantRoleRequest("root", "root")),
-        LoggedRequest(auth_user_add=AuthUserAddRequest("anna", hashedPassword=hashed)),
-        LoggedRequest(auth_role_add=AuthRoleAddRequest("writer")),
-        LoggedRequest(auth_role_grant_permission=AuthRoleGrantPermissionRequest("writer", writer)),
-        LoggedRequest(auth_user_grant_role=AuthUserGrantRoleRequest("anna", "writer")),
-        LoggedRequest(auth_enable=AuthEnableRequest()),
-    ]
-    revision = len(changes)
-    anna, late = RequestHeader("anna", revision), RequestHeader("anna", revision - 1)
-    requests = [
-        LoggedRequest(put=PutRequest(b"a", b"1").encode(), header=anna),
-        LoggedRequest(put=PutRequest(b"a", b"late").encode(), header=late),
-        LoggedRequest(put=PutRequest(b"a", b"nobody").encode()),
-        LoggedRequest(put=PutRequest(b"b").encode(), header=anna),
-        LoggedRequest(auth_role_add=AuthRoleAddRequest("more"), header=anna),
-    ]
+def guarded_requests() -> Iterator[tuple[str, object, set[str]]]:
+    """Yield a field of a logged request, a value that changes `SECURED`, and who may send it."""
+    for key, users in ((b"a", {"root", "anna"}), (b"b", {"root"})):
+        yield "put", PutRequest(key).encode(), users
+        yield "delete_range", DeleteRangeRequest(key).encode(), users
+        yield "txn", TxnRequest(success=[RequestOp(request_put=PutRequest(key))]).encode(), users
+        yield "lease_revoke", LeaseRevokeRequest(ord(key)), users
+    for name, request in {
+        "disable": AuthDisableRequest(),
+        "user_add": AuthUserAddRequest("new", hashedPassword=HASHED),
+        "user_delete": AuthUserDeleteRequest("anna"),
+        "user_change_password": AuthUserChangePasswordRequest("root", hashedPassword="bmV3"),
+        "user_grant_role": AuthUserGrantRoleRequest("anna", "root"),
+        "user_revoke_role": AuthUserRevokeRoleRequest("anna", "writer"),
+        "role_add": AuthRoleAddRequest("new"),
+        "role_delete": AuthRoleDeleteRequest("writer"),
+        "role_grant_permission": AuthRoleGrantPermissionRequest("writer", Permission(key=b"z")),
+        "role_revoke_permission": AuthRoleRevokePermissionRequest("writer", b"a", b"b"),
+    }.items():
+        yield f"auth_{name}", request, {"root"}
+
+
+@pytest.mark.slow
+def test_logged_request_takes_effect_only_if_etcd_permitted_it(tmp_path: Path) -> None:
+    """etcd checks the permission when it executes a request, and for keys also the token's age."""
+
+    def state_after(*requests: LoggedRequest) -> object:
+        write_log(tmp_path, entries(*SECURED, *requests))
+        _, _, v3 = read_data_dir(tmp_path)
+        return v3.revision, v3.auth.enabled, v3.auth.users, v3.auth.roles
+
     write_database(tmp_path, Store(), raft_index=0)
-    write_log(tmp_path, entries(*changes, *requests))
-    _, _, v3 = read_data_dir(tmp_path)
-    assert v3.auth.revision == revision
-    found = v3.store.range(RangeRequest(b"\0", b"\0")).kvs
-    assert [(kv.key, kv.value) for kv in found] == [(b"a", b"1")]
-    assert list(v3.auth.roles) == ["writer"]
+    before = state_after()
+    for (field, request, allowed), user, age in product(
+        guarded_requests(), ("", "anna", "root"), (0, 1)
+    ):
+        header = RequestHeader(user, AUTH_REVISION - age) if user else None
+        is_outdated = age and field in ("put", "delete_range", "txn")
+        has_changed = state_after(LoggedRequest(header=header, **{field: request})) != before
+        assert has_changed == (user in allowed and not is_outdated), (field, request, header)
+
+
+def test_user_keeps_its_hash_unless_it_may_not_use_a_password(tmp_path: Path) -> None:
+    write_database(tmp_path, Store(), raft_index=0)
+    for options, plain in product((None, UserAddOptions(), UserAddOptions(True)), ("", "secret")):
+        added = AuthUserAddRequest("anna", plain, options=options, hashedPassword=HASHED)
+        write_log(tmp_path, entries(LoggedRequest(auth_user_add=added)))
+        expected = None if options == UserAddOptions(True) else "$2a$"
+        assert read_data_dir(tmp_path)[2].auth.users == {"anna": (expected, ())}
+
+
+def test_v2_users_and_roles_are_as_the_log_left_them(tmp_path: Path) -> None:
+    for enabled, users, roles in product(
+        (False, True), ([], ["root"], ["anna", "root"]), ("", "ab")
+    ):
+        if enabled and not users:
+            continue
+        stored = {
+            f"users/{name}": {"user": name, "password": f"${name}", "roles": [name]}
+            for name in (*users, "deleted")
+        }
+        for name in roles:
+            paths = {"read": [f"/{name}*"], "write": [f"/{name}"]}
+            stored[f"roles/{name}"] = {"role": name, "permissions": {"kv": paths}}
+        requests = [put(f"/2/{path}", json.dumps(value)) for path, value in stored.items()]
+        requests += [put("/2/enabled", json.dumps(value)) for value in (not enabled, enabled)]
+        write_log(tmp_path, entries(*requests, V2Request(b"DELETE", b"/2/users/deleted")))
+        auth = read_data_dir(tmp_path)[1].auth
+        assert (auth.enabled, len(auth.users)) == (enabled, len(users))
+        for name in users:
+            assert (auth.user(name).password_hash, auth.user(name).roles) == (f"${name}", (name,))
+        for name in roles:
+            assert auth.role(name).permissions == ((f"/{name}*",), (f"/{name}",))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["missing", "key", "empty directory", "directory"])
+def test_logged_v2_request_takes_effect_only_if_its_conditions_hold(
+    tmp_path: Path, kind: str
+) -> None:
+    path = {"missing": "/1/b", "directory": "/1/a/b"}.get(kind, "/1/a")
+    first = put(path, "", dir=True) if kind == "empty directory" else put(path, "old")
+
+    def after(*requests: V2Request) -> tuple[str | None, int | None] | None:
+        """Return the value and the expiration of /a, or None if it does not exist."""
+        write_log(tmp_path, entries(first, *requests))
+        v2 = read_data_dir(tmp_path)[1]
+        return (values(v2)["/a"][0], v2.next_expiration()) if "/a" in values(v2) else None
+
+    before, index = after(), read_data_dir(tmp_path)[1].revision
+    for prev_value, prev_index in product((b"", b"old", b"other"), (0, index, index + 1)):
+        conditions = {"prev_value": prev_value, "prev_index": prev_index}
+        is_plain = not any(conditions.values())
+        matches = kind == "key" and prev_value != b"other" and prev_index <= index
+        for is_directory, recursive in product((False, True), repeat=2):
+            may_delete = recursive or (is_directory and kind == "empty directory")
+            request = V2Request(
+                b"DELETE", b"/1/a", dir=is_directory, recursive=recursive, **conditions
+            )
+            assert after(request) == (None if matches or (is_plain and may_delete) else before)
+        for exists in (None, 0, 1):
+            creates = kind == "missing" and (exists == 0 or (exists is None and is_plain))
+            replaces = matches and exists != 0
+            write = partial(put, "/1/a", prev_exist=exists, expiration=TIME, **conditions)
+            assert after(write("new")) == (("new", TIME) if creates or replaces else before)
+            assert not replaces or after(write("", refresh=True)) == ("old", TIME)
+            assert not creates or after(write("", dir=True)) == (None, TIME)
+
+
+def test_logged_v2_node_in_order_keeps_its_kind_and_expiration(tmp_path: Path) -> None:
+    write_log(tmp_path, entries(V2Request(b"POST", b"/1/queue", dir=True, expiration=TIME)))
+    v2 = read_data_dir(tmp_path)[1]
+    assert ({node.value for node in v2.store.nodes()}, v2.next_expiration()) == ({None}, TIME)
 
 
 def test_log_is_replayed_on_top_of_the_v2_snapshot(tmp_path: Path) -> None:
@@ -241,25 +352,32 @@ def test_gap_that_a_snapshot_covers_is_accepted(tmp_path: Path) -> None:
     assert values(read_data_dir(tmp_path)[1]).keys() == {"/", "/a", "/b"}
 
 
-def test_write_is_skipped_only_while_an_alarm_is_active(tmp_path: Path) -> None:
-    def alarm(action: AlarmAction) -> LoggedRequest:
-        return LoggedRequest(alarm=AlarmRequest(action, 7, AlarmType.NOSPACE))
+@pytest.mark.slow
+def test_write_that_needs_space_is_skipped_while_any_member_has_the_alarm(tmp_path: Path) -> None:
+    def txn(branch: str, *operations: RequestOp) -> LoggedRequest:
+        return LoggedRequest(
+            txn=TxnRequest(**{"success": [deletion], branch: [*operations]}).encode()
+        )
 
-    def txn(**operation) -> LoggedRequest:
-        return LoggedRequest(txn=TxnRequest(success=[RequestOp(**operation)]).encode())
-
-    requests = [
-        txn(request_put=PutRequest(b"deleted")),
-        alarm(AlarmAction.ACTIVATE),
-        txn(request_put=PutRequest(b"rejected")),
-        txn(request_delete_range=DeleteRangeRequest(b"deleted")),
-        alarm(AlarmAction.DEACTIVATE),
-        txn(request_put=PutRequest(b"kept")),
+    deletion = RequestOp(request_delete_range=DeleteRangeRequest(b"a"))
+    write = RequestOp(request_put=PutRequest(b"b"))
+    freeing = [txn("failure"), LoggedRequest(delete_range=DeleteRangeRequest(b"a").encode())]
+    filling = [
+        txn("success", deletion, write),
+        txn("failure", write),
+        LoggedRequest(put=PutRequest(b"b").encode()),
+        LoggedRequest(lease_grant=LeaseGrantRequest(60, 1)),
     ]
-    write_database(tmp_path, Store(), raft_index=0)
-    write_log(tmp_path, entries(*requests))
-    found = read_data_dir(tmp_path)[2].store.range(RangeRequest(b"\0", b"\0")).kvs
-    assert [(kv.key, kv.mod_revision) for kv in found] == [(b"kept", 4)]
+    (store := Store()).put(PutRequest(b"a"))
+    write_database(tmp_path, store, raft_index=0)
+    raised = AlarmRequest(AlarmAction.ACTIVATE, 7, AlarmType.NOSPACE)
+    cleared = AlarmRequest(AlarmAction.DEACTIVATE, 7, AlarmType.NOSPACE)
+    for *fields, request in product(AlarmAction, (7, 8), AlarmType, freeing + filling):
+        alarms = raised, AlarmRequest(*fields)
+        write_log(tmp_path, entries(*(LoggedRequest(alarm=alarm) for alarm in alarms), request))
+        found = read_data_dir(tmp_path)[2].store
+        has_changed = found.revision > store.revision or bool([*found.leases])
+        assert has_changed == (request in freeing or cleared in alarms)
 
 
 def test_multi_file_log_is_read_from_the_first_needed_file(tmp_path: Path) -> None:
@@ -291,11 +409,19 @@ def test_record_truncated_by_a_crash_is_ignored(tmp_path: Path) -> None:
         read_data_dir(tmp_path)
 
 
-def test_directory_that_is_in_use_is_refused(tmp_path: Path) -> None:
-    with write_log(tmp_path, []).open("r+b") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        with pytest.raises(ValueError, match="a running member uses it"):
-            read_data_dir(tmp_path)
+@pytest.mark.skipif(sys.platform != "linux", reason="needs open file description locks")
+@pytest.mark.parametrize("version", [2, 3])
+def test_directory_is_refused_while_any_log_file_is_locked(tmp_path: Path, version: int) -> None:
+    first = write_log(tmp_path, [])
+    (second := first.with_name(f"{1:016x}-{1:016x}.wal")).touch()
+    for path in (first, second):
+        with path.open("r+b") as file:
+            if version == 2:
+                fcntl.flock(file, fcntl.LOCK_EX)
+            else:
+                fcntl.fcntl(file, F_OFD_SETLK, struct.pack("h30x", fcntl.F_WRLCK))
+            with pytest.raises(ValueError, match="a running member uses it"):
+                read_data_dir(tmp_path)
 
 
 def test_incomplete_data_is_refused(tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable
 from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from ssl import SSLContext
 from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
@@ -40,9 +41,11 @@ def error(status: int, code: str) -> Response:
 class StandIn(ThreadingHTTPServer):
     """Serves `objects` under any bucket name, and restricts listings in directory buckets."""
 
-    def __init__(self) -> None:
+    def __init__(self, tls: SSLContext | None = None) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
-        self.url = f"http://127.0.0.1:{self.server_port}"
+        if tls is not None:
+            self.socket = tls.wrap_socket(self.socket, server_side=True)
+        self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}"
         self.objects: dict[str, bytes] = {}
         self.requests: list[Request] = []
         self.ignored_headers: set[str] = set()

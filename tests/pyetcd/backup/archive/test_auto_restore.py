@@ -1,17 +1,23 @@
 """What members without data find in their backup locations, and which of them restores."""
 
 import asyncio
+from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from pyetcd.backup.archive.catalog import Catalog
+from pyetcd.backup.archive.directory import Directory
 from pyetcd.backup.auto_restore import AutoRestore
+from pyetcd.backup.errors import BackupError
 from pyetcd.backup.evidence import NewestBackup, Survivor
 from pyetcd.backup.newest import find_newest
 from pyetcd.config import parse
 from pyetcd.member.bootstrap import BootstrapError
-from tests.pyetcd.backup.archive.simulated import BackedUpCluster, Storage
+from raft import DiskStorage, StorageConfig
+from tests.pyetcd.backup.archive.simulated import BackedUpCluster, Storage, flip
+from tests.pyetcd.backup.sample_member import IDENTITY
 
 
 @pytest.mark.slow
@@ -32,11 +38,45 @@ def test_newest_full_backup_can_be_in_a_location_that_lacks_later_changes() -> N
         assert stale.last_index < current.last_index == cluster.leader.server.raft_index
 
 
-def test_missing_directory_is_not_treated_as_empty(tmp_path: Path) -> None:
-    flags = ["--initial-cluster-state=auto", "--if-backups-exist=restore"]
-    config = parse([*flags, f"--backup-dir={tmp_path / 'unmounted'}"], {})
-    with pytest.raises(BootstrapError, match="unmounted"):
-        asyncio.run(AutoRestore(config, config.backups).find_newest())
+@pytest.mark.parametrize("flags", [[], ["--if-backups-exist=restore"]], ids=["default", "explicit"])
+@pytest.mark.parametrize("error", [FileNotFoundError, PermissionError, OSError, BackupError])
+def test_unreadable_location_counts_as_empty_only_if_it_is_missing_and_no_policy_is_set(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flags: list[str], error: type
+) -> None:
+    config = parse(
+        ["--initial-cluster-state=auto", *flags, f"--backup-dir={tmp_path / 'unmounted'}"], {}
+    )
+    if error is not FileNotFoundError:
+        monkeypatch.setattr(Directory, "files", Mock(side_effect=error("unmounted")))
+    is_empty = error is FileNotFoundError and not flags
+    with nullcontext() if is_empty else pytest.raises(BootstrapError, match="unmounted"):
+        assert asyncio.run(AutoRestore(config, config.backups).find_newest()) == NewestBackup()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("obstacle", ["", "damage", "gap", "data", "wal"])
+def test_restore_needs_all_changes_and_empty_directories(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, obstacle: str
+) -> None:
+    with BackedUpCluster(1) as cluster:
+        cluster.write(3)
+    storage, target = cluster.storage, StorageConfig(tmp_path / "data", tmp_path / "wal")
+    if obstacle == "damage":
+        flip(storage, storage.changes[-1])
+    elif obstacle == "gap":
+        del storage.content[storage.changes[-2]]
+    elif obstacle:
+        (tmp_path / obstacle).mkdir()
+        (tmp_path / obstacle / "file").touch()
+    monkeypatch.setattr("pyetcd.backup.newest.open_location", Mock(return_value=storage))
+    config = parse([f"--{name}-dir={tmp_path / name}" for name in ("backup", "data", "wal")], {})
+    with (
+        pytest.raises(BootstrapError, match=r"to accept this|not empty")
+        if obstacle
+        else nullcontext()
+    ):
+        asyncio.run(AutoRestore(config, config.backups).restore(IDENTITY))
+    assert DiskStorage.exists(target) == (not obstacle)
 
 
 def test_failed_comparison_gives_the_reason(tmp_path: Path) -> None:

@@ -206,7 +206,15 @@ def test_survivor_is_warned_of_a_successor_that_recorded_no_first_revision() -> 
 
 
 @pytest.mark.parametrize(
-    ("started", "absent", "is_awaited"), [("ab", "x", True), ("ax", "b", False), ("a", "x", False)]
+    ("started", "absent", "is_awaited"),
+    [
+        ("ab", "x", True),
+        ("ax", "b", False),
+        ("a", "x", False),
+        ("ab", "cx", False),
+        ("abc", "dx", True),
+        ("ab", "c", False),
+    ],
 )
 def test_running_cluster_awaits_a_member_only_if_it_has_a_quorum_without_it(
     started: str, absent: str, is_awaited: bool, monkeypatch: pytest.MonkeyPatch

@@ -1,16 +1,19 @@
-"""Reading from an unreliable S3 store, and from directory buckets."""
+"""Reading and deleting in an unreliable S3 store, and in directory buckets."""
 
 import asyncio
 import json
+import ssl
 import threading
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from functools import cache
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import pytest
+import trustme
 
 from pyetcd.backup.archive.branches import Branches
 from pyetcd.backup.archive.catalog import Catalog, Name
@@ -326,3 +329,45 @@ def test_only_a_prefix_with_objects_is_evidence_of_another_cluster(
     assert (restored.status, "pruned" in restored.err) == (0, False)
     store.objects[f"{folder}/changes"] = b"x"
     assert branches.highest_revisions(0).revision > 2 * SKIPPED_REVISIONS
+
+
+@pytest.mark.parametrize("prefix", ["", "a", "a/b"])
+def test_location_lists_and_deletes_only_its_own_objects(store: StandIn, prefix: str) -> None:
+    keys = {place + name for place in ("", "a/", "ab/", "a/b/") for name in ("x", "x2", "f/x")}
+    store.objects, bucket = dict.fromkeys(keys, b"x"), open_location(S3Url("bucket", prefix))
+    assert (list(bucket.files()), list(bucket.files("f"))) == (["x", "x2"], ["x"])
+    bucket.delete("x")
+    bucket.delete_folder("f")
+    bucket.delete_abandoned(2e9)
+    assert keys - store.objects.keys() == {f"{prefix}/x".lstrip("/")}
+
+
+def test_failed_deletion_is_an_error_unless_the_object_is_gone(store: StandIn) -> None:
+    """Pruning must stop there, or it would leave a gap."""
+    bucket = open_location(URL)
+    for status, code in (
+        (404, "NoSuchKey"),
+        (404, "NoSuchBucket"),
+        (403, "AccessDenied"),
+        (500, "InternalError"),
+    ):
+        store.disturb = Mock(return_value=error(status, code))
+        with nullcontext() if code == "NoSuchKey" else pytest.raises(OSError, match=code):
+            bucket.delete("file")
+
+
+@pytest.mark.usefixtures("store")
+@pytest.mark.parametrize("flaw", ["", "other CA", "other host"])
+def test_store_needs_a_trusted_certificate_for_its_host(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, flaw: str
+) -> None:
+    trusted, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    issuer = trustme.CA() if flaw == "other CA" else trusted
+    issuer.issue_cert("other.example" if flaw == "other host" else "127.0.0.1").configure_cert(tls)
+    trusted.cert_pem.write_to_path(tmp_path / "ca.pem")
+    with closing(StandIn(tls)) as secure:
+        isolate_aws(monkeypatch, secure.url)
+        monkeypatch.setenv("AWS_CA_BUNDLE", str(tmp_path / "ca.pem"))
+        with pytest.raises(OSError, match="SSL validation failed") if flaw else nullcontext():
+            open_location(URL).files()
+        assert bool(secure.requests) == (not flaw)

@@ -400,3 +400,16 @@ def test_restarted_follower_reports_only_a_current_backup_at_once(is_current: bo
             if member.process.server_id == follower.process.server_id
         }
         assert reported == {saved.name.time if is_current else 0}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("error", [BackupError, OSError])
+@pytest.mark.parametrize("step", ["write", "commit"])
+def test_failed_backup_does_not_displace_an_older_one(step: str, error: type) -> None:
+    with BackedUpCluster(1, interval=2, max_files=2, changes=0) as cluster:
+        cluster.write(5)
+        saved = cluster.storage.backups[-2:]
+        cluster.storage.upload = lambda *_: Mock(**{f"{step}.side_effect": error("disk full")})
+        cluster.write(5)
+        assert cluster.metric(cluster.leader, "failures_total") > 1
+        assert cluster.storage.backups == saved

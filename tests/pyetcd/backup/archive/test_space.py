@@ -6,6 +6,7 @@ from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -467,3 +468,17 @@ def test_no_moment_of_an_eviction_shows_a_gap(
     assert problems == []
     names = {backup.name.stem for backup in volume.backups}
     assert set(volume.location.folders("changes")) <= names
+
+
+def test_nothing_is_evicted_while_the_newest_backup_cannot_be_verified(
+    new_volume: NewVolume, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    volume = new_volume(has_data=True, interval=4)
+    volume.overwrite(10)
+    backups, volume.size = volume.backups, 0
+    with monkeypatch.context() as outage:
+        outage.setattr(Directory, "local_copy", Mock(side_effect=OSError("input/output error")))
+        volume.cluster.run(3)
+    assert volume.backups == backups
+    volume.cluster.run(3)
+    assert volume.backups == backups[-1:]

@@ -285,7 +285,7 @@ def _password_hash(
 ) -> str:
     if request.password and not request.hashedPassword:
         if hasher is not None:
-            return hasher(request.password.encode(errors="surrogateescape"))
+            return hasher(request.password.encode())
         raise ValueError(
             "its log has a new password that etcd 3.4 has not saved yet: start and stop etcd, and"
             " try again"

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from crc32c import crc32c
 
-from pyetcd.backup.etcd.files import read_data_dir
+from pyetcd.backup.etcd.files import read_data_dir, read_etcd_member
 from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.protocol.messages.auth_service import (
     AuthDisableRequest,
@@ -149,6 +149,7 @@ def test_etcd_3_requests_are_applied(tmp_path: Path) -> None:
         LoggedRequest(delete_range=DeleteRangeRequest(b"b").encode()),
         LoggedRequest(lease_grant=LeaseGrantRequest(60, 9)),
         LoggedRequest(lease_revoke=LeaseRevokeRequest(9)),
+        LoggedRequest(lease_grant=LeaseGrantRequest(60, 10)),
         LoggedRequest(compaction=CompactionRequest(4)),
         LoggedRequest(auth_user_add=AuthUserAddRequest("root", hashedPassword=HASHED)),
         LoggedRequest(auth_user_grant_role=AuthUserGrantRoleRequest("root", "root")),
@@ -168,8 +169,8 @@ def test_etcd_3_requests_are_applied(tmp_path: Path) -> None:
         (b"a", b"1", 3),
         (b"saved", b"new", 2),
     ]
-    assert (last.index, v3.store.revision, v3.store.compact_revision) == (16, 5, 4)
-    assert [(lease.id, lease.ttl) for lease in v3.store.leases] == [(7, 1)]
+    assert (last.index, v3.store.revision, v3.store.compact_revision) == (17, 5, 4)
+    assert [(lease.id, lease.ttl) for lease in v3.store.leases] == [(7, 1), (10, 60)]
     assert v3.auth.enabled
     assert v3.auth.users == {"root": ("", ("root",)), "tls": (None, ())}
     assert v3.auth.roles == {"reader": ((b"a", b"b", Type.READ),)}
@@ -461,3 +462,12 @@ def test_v2_store_that_etcd_cannot_have_written_is_refused(
     write_log(tmp_path, entries(b""))
     with pytest.raises(ValueError, match=problem):
         read_data_dir(tmp_path)
+
+
+def test_password_that_etcd_3_4_logged_is_hashed_as_a_login_reads_it(tmp_path: Path) -> None:
+    """Invalid UTF-8 counts as Latin-1."""
+    write_database(tmp_path, Store(), raft_index=0)
+    added = LoggedRequest(auth_user_add=AuthUserAddRequest("anna", " ?")).encode()
+    log = write_log(tmp_path, entries(added.replace(b"?", b"\xff"))).parent
+    (_, _, v3), _ = read_etcd_member(log.with_name("snap"), log, hasher=bytes.hex)
+    assert v3.auth.users == {"anna": ("20c3bf", ())}

@@ -2,6 +2,7 @@
 
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -9,7 +10,7 @@ from pyetcd.backup.backup import summarize
 from pyetcd.backup.reading import read
 from pyetcd.backup.upgrade import convert_old_files
 from pyetcd.member.bootstrap import needs_conversion
-from raft import DirectoryInUse, DiskStorage, StorageConfig, lock_storage
+from raft import DirectoryInUse, DiskStorage, StorageConfig, UnknownFormat, lock_storage
 from tests.releases.members import ARCHIVES
 
 
@@ -58,6 +59,7 @@ def test_conversion_continues_after_a_crash_at_each_step(
     assert len(recovered.entries) > 30
     kept = {path.name: path.read_bytes() for path in tmp_path.rglob("0.1/*")}
     assert kept == files
+    assert {path.stat().st_mode & 0o777 for path in tmp_path.rglob("0.1")} == {0o700}
     assert not needs_conversion(old)
 
 
@@ -74,3 +76,13 @@ def test_directory_in_use_is_not_converted(old: StorageConfig) -> None:
         convert_old_files(old)
     _, v2, v3 = read(old.directory.parent / "saved")
     assert summarize(v2, v3).v2_keys > 20
+
+
+def test_unreadable_files_stay_in_place(
+    old: StorageConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyetcd.backup.upgrade.read_member", Mock(side_effect=ValueError("bad")))
+    files = set(tmp_path.rglob("*-*"))
+    with pytest.raises(UnknownFormat, match="cannot be converted: bad"):
+        convert_old_files(old)
+    assert set(tmp_path.rglob("*-*")) == files

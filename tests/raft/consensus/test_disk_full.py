@@ -331,3 +331,10 @@ def test_leader_with_full_followers_stays_unless_an_election_would_help(
             leader.receive(follower, AppendResponse(DISK_FULL))
         leader.tick(1)
     assert leader.core.role == "leader"
+
+
+def test_leader_with_a_full_disk_does_not_count_towards_a_quorum_with_space() -> None:
+    leader = make_followed_leader((1, 2))
+    leader.do(lambda core: core.report_disk_full(full=True))
+    with pytest.raises(ProposalDropped, match=NO_ROOM):
+        leader.core.propose(b"a")

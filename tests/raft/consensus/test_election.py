@@ -1,7 +1,10 @@
 """Elections: votes, candidates, and the protection of a working leader."""
 
+from itertools import product
+
 import pytest
 
+from raft.consensus.elections import MAX_TERM_JUMP
 from raft.interfaces import ReadState
 from raft.membership import REMOVE, Change, ConfigChange, encode_change
 from raft.messages import (
@@ -54,8 +57,9 @@ def test_vote_is_sent_only_after_it_is_persisted() -> None:
     ("last_index", "last_term", "granted"),
     [(3, 2, True), (4, 2, True), (1, 3, True), (2, 2, False), (9, 1, False)],
 )
+@pytest.mark.parametrize("transfer", [False, True])
 def test_vote_requires_a_log_at_least_as_up_to_date_as_the_voters(
-    last_index: int, last_term: int, granted: bool
+    last_index: int, last_term: int, granted: bool, transfer: bool
 ) -> None:
     """The last term counts first, then the length (thesis 3.6.1)."""
     server = make_server(terms=(1, 1, 2), hard_state=HardState(2, 0, 1))
@@ -63,7 +67,7 @@ def test_vote_requires_a_log_at_least_as_up_to_date_as_the_voters(
     assert server.receive(2, PreVote(last_index, last_term), term=5) == [
         Envelope(1, 2, pre_vote_term, PreVoteResponse(granted, 1, 1))
     ]
-    assert server.receive(2, Vote(last_index, last_term, False), term=5) == [
+    assert server.receive(2, Vote(last_index, last_term, transfer), term=5) == [
         Envelope(1, 2, 5, VoteResponse(granted, 1, 1))
     ]
 
@@ -301,3 +305,34 @@ def test_server_applies_a_committed_configuration_before_it_campaigns() -> None:
     server.finish_write()
     server.receive(2, TimeoutNow())
     assert server.core.role == "candidate"
+
+
+def test_vote_needs_a_term_without_a_vote_or_leader_and_pre_vote_a_later_one() -> None:
+    for vote, has_leader, term, transfer in product(
+        (0, 2, 3), (False, True), (4, 5, 6), (False, True)
+    ):
+        server = make_server(hard_state=HardState(5, vote, 1))
+        if has_leader:
+            server.receive(3, Heartbeat(1, 0))
+        (response,) = server.receive(2, PreVote(1, 1), term)
+        assert response.message.granted == (term == 6 and not has_leader)
+        expected = {
+            4: False,
+            5: vote == 2 or not (vote or has_leader),
+            6: transfer or not has_leader,
+        }
+        responses = server.receive(2, Vote(1, 1, transfer), term)
+        assert any(sent.message.granted for sent in responses) == expected[term]
+
+
+def test_term_may_jump_by_a_limited_amount_at_a_time() -> None:
+    server = make_server()
+    for jump in (MAX_TERM_JUMP, MAX_TERM_JUMP + 1, MAX_TERM_JUMP):
+        server.receive(2, Heartbeat(1, 0), server.core.term + jump)
+    assert server.core.term == 1 + 2 * MAX_TERM_JUMP
+
+
+def test_leader_commits_nothing_because_of_a_late_vote() -> None:
+    leader = make_leader(terms=(1, 1))
+    leader.receive(3, VoteResponse(True, 2, 1))
+    assert leader.core.log.commit_index == 1

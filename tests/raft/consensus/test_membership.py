@@ -147,13 +147,26 @@ def test_cancelled_or_invalid_change_in_the_log_has_no_effect() -> None:
     assert server.core.applied_index == 2
 
 
-def test_removed_server_learns_that_its_removal_is_committed() -> None:
-    leader = make_followed_leader()
-    propose(leader, make_change((REMOVE, 3)))
-    sent = leader.receive(2, AppendResponse(3))
-    assert [envelope.message for envelope in sent if envelope.recipient == 3] == [
-        Append(3, 2, 3, [])
-    ]
+@pytest.mark.parametrize("removed", [(3,), (3, 4)])
+def test_removed_servers_learn_that_their_removal_is_committed(removed: tuple[int, ...]) -> None:
+    leader = make_followed_leader((1, 2, *removed))
+    propose(leader, make_change(*((REMOVE, server_id) for server_id in removed)))
+    if len(removed) > 1:
+        acknowledge(leader, 2, 3, 3)
+    last = leader.core.log.last_index
+    sent = leader.receive(2, AppendResponse(last))
+    notice = Append(last, 2, last, [])
+    assert tuple(envelope.recipient for envelope in sent if envelope.message == notice) == removed
+
+
+def test_new_voter_is_probed_at_once_and_has_an_election_timeout_to_respond() -> None:
+    leader = make_followed_leader((1,))
+    leader.tick(15)
+    sent = leader.do(lambda core: core.propose_config(make_change((ADD_VOTER, 2))))
+    assert [envelope.message for envelope in sent] == [Append(3, 2, 3, [])]
+    for role in ("leader", "follower"):
+        leader.tick(8)
+        assert leader.core.role == role
 
 
 @pytest.mark.parametrize("is_probed", [True, False])
@@ -195,8 +208,7 @@ def test_new_leader_leaves_an_inherited_joint_configuration_once() -> None:
     server.do(lambda core: core.campaign())
     server.receive(2, VoteResponse(True))
     assert server.core.log.last_index == 3
-    acknowledge(server, 2, 4)
-    assert server.core.log.last_index == 4
+    assert server.receive(2, AppendResponse(3))[-1].message.entries[0].index == 4
     acknowledge(server, 2, 4)
     assert server.core.configuration == Configuration((1, 2, 4))
     assert server.core.log.last_index == 4

@@ -1,5 +1,7 @@
 """Replication: what the leader sends and commits, and what a follower accepts."""
 
+from itertools import combinations_with_replacement, product
+
 import pytest
 
 from raft.consensus.log import ENTRY_OVERHEAD
@@ -14,6 +16,7 @@ from raft.messages import (
     Envelope,
     Heartbeat,
     HeartbeatResponse,
+    InstallSnapshot,
     Message,
     Propose,
     ProposeReject,
@@ -22,7 +25,7 @@ from raft.messages import (
     TimeoutNow,
     VoteResponse,
 )
-from raft.types import CONFIG, NOOP, NORMAL, Entry, EntryID
+from raft.types import CONFIG, NOOP, NORMAL, Entry, EntryID, HardState, SnapshotMeta
 from tests.raft.consensus.server import LabServer, make_followed_leader, make_leader, make_server
 
 
@@ -309,3 +312,34 @@ def test_commit_that_the_leaders_own_write_completes_is_announced_at_once() -> N
     leader.do(lambda core: core.propose(b"a"))
     assert leader.receive(2, AppendResponse(3)) == []
     assert [sent.message.commit for sent in leader.finish_write()] == [3]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "own", [(1,), (1, 1, 1), (1, 1, 3, 3), (1, 1, 2, 2), (1, 1, 2, 2, 2, 2)], ids=str
+)
+def test_follower_drops_only_conflicting_entries_and_commits_only_matching_ones(
+    own: tuple[int, ...],
+) -> None:
+    """Each log is given by its terms. The leader sends a part of its own, or a snapshot."""
+    theirs = (1, 1, 2, 2, 4)
+    entries = [Entry(index, term, NORMAL, b"given") for index, term in enumerate(theirs, 1)]
+    shared = sum(one == other for one, other in zip(own, theirs, strict=False))
+    spans = combinations_with_replacement(range(6), 2)
+    for commit, (previous, last) in product(range(1, shared + 1), [*spans][1:]):
+        server = make_server(terms=own, hard_state=HardState(4, 0, commit))
+        if previous:
+            message = Append(previous, theirs[previous - 1], 5, entries[previous:last])
+        else:
+            message = InstallSnapshot(
+                SnapshotMeta(last, theirs[last - 1], server.core.configuration)
+            )
+        (response,), log = server.receive(2, message), server.core.log
+        if previous > shared:
+            hint = sum(term <= theirs[previous - 1] for term in own[:previous])
+            assert response.message == AppendReject(previous, hint, own[hint - 1])
+            assert log.commit_index == commit
+        else:
+            assert response.message.match_index == log.commit_index == max(last, commit)
+        kept = theirs[:last] if previous <= shared < last else own
+        assert log.last_id == (len(kept), kept[-1])

@@ -172,7 +172,8 @@ async def test_removed_id_stays_unusable_after_a_restart_from_a_snapshot() -> No
     async with Cluster(Counter, 2) as cluster:
         await cluster.servers[1].remove_server(2)
         await cluster.servers[1].save_snapshot()
-        await cluster.stop(1)
+        for server_id in (1, 2):
+            await cluster.stop(server_id)
         server = await cluster.start(1)
         with pytest.raises(InvalidRequest, match="its ID cannot be used again"):
             await server.add_server(2, cluster.url(2))
@@ -511,14 +512,19 @@ async def test_server_does_not_report_its_own_removal_before_it_is_committed() -
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("flaw", ["lost directory", "wrong URL"])
 @virtual
-async def test_rejected_server_does_not_take_over_the_url_of_its_id() -> None:
+async def test_new_url_is_stored_only_if_the_same_server_responds_there(flaw: str) -> None:
     async with Cluster(Counter) as cluster:
-        await asyncio.sleep(5)
-        lose_directory(cluster, 3)
-        await asyncio.sleep(5)
-        await cluster.start(3, url="http://server3:7002")
-        await asyncio.sleep(5)
+        await asyncio.sleep(3)
+        if flaw == "lost directory":
+            lose_directory(cluster, 3)
+        else:
+            cluster.crash(3)
+        await asyncio.sleep(3)
+        port = 7003 if flaw == "wrong URL" else 7002
+        await cluster.start(3, url="http://server3:7002", listen=f"server3:{port}")
+        await asyncio.sleep(6)
         assert cluster.servers[1].urls[3] == cluster.url(3)
 
 

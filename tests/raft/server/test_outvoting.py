@@ -3,13 +3,13 @@
 import asyncio
 from collections.abc import Iterator
 from contextlib import nullcontext
-from itertools import combinations_with_replacement
+from itertools import combinations_with_replacement, permutations
 from types import SimpleNamespace
 from typing import NamedTuple
 
 import pytest
 
-from raft.server.divergence.consistency_check import ConsistencyCheck, StatesDiffer
+from raft.server.divergence.consistency_check import ConsistencyCheck, StatesDiffer, digests_differ
 from raft.server.divergence.state_check import StateCheck
 from raft.types import NORMAL, Entry
 from tests.support.virtual_time import virtual
@@ -40,30 +40,46 @@ def clusters() -> Iterator[tuple[dict[int, Replica], tuple[int, ...], list[Repli
             yield running | {LEARNER: RIVAL, TESTED: OWN}, (*range(1, count + 1), TESTED), majority
 
 
+async def answer(server_id: int, replica: Replica, log: list[bytes], is_strict: bool) -> StateCheck:
+    check = StateCheck(
+        server_id,
+        replica.version,
+        [],
+        stop_on_divergence=is_strict,
+        digest=None,
+        propose=log.append,
+        is_leader=bool,
+    )
+    check.ask()
+    question = Entry(1, 1, NORMAL, log.pop())
+    check.take(question, lambda: ((0, replica.results), iter([replica.state])))
+    await asyncio.sleep(1)
+    return check
+
+
+def check_of_1_1(server_id: int, replica: Replica, log: list[bytes]) -> ConsistencyCheck:
+    program = SimpleNamespace(
+        state_digest=lambda: replica.state, capture=lambda: ([replica.state], False)
+    )
+    return ConsistencyCheck(
+        server_id,
+        replica.version,
+        program,
+        log.append,
+        pytest.fail,
+        is_current=lambda: False,
+        compare_states=pytest.fail,
+    )
+
+
 @pytest.mark.parametrize("is_strict", [False, True])
 @virtual
 async def test_server_stops_if_outvoted_and_either_strict_or_its_results_differ(
     is_strict: bool,
 ) -> None:
-    async def answer(server_id: int, replica: Replica, log: list[bytes]) -> StateCheck:
-        check = StateCheck(
-            server_id,
-            replica.version,
-            [],
-            stop_on_divergence=is_strict,
-            digest=None,
-            propose=log.append,
-            is_leader=bool,
-        )
-        check.ask()
-        question = Entry(1, 1, NORMAL, log.pop())
-        check.take(question, lambda: ((0, replica.results), iter([replica.state])))
-        await asyncio.sleep(1)
-        return check
-
     for running, voters, majority in clusters():
         log: list[bytes] = []
-        *_, tested = [await answer(*server, log) for server in running.items()]
+        *_, tested = [await answer(*server, log, is_strict) for server in running.items()]
         tested.voters = voters
         # It must not stop before its own answer, which is the last, has told the others.
         for data in log[:-1] * 2:
@@ -75,23 +91,11 @@ async def test_server_stops_if_outvoted_and_either_strict_or_its_results_differ(
 
 @virtual
 async def test_server_alongside_release_1_1_stops_if_outvoted() -> None:
-    def start(server_id: int, replica: Replica, log: list[bytes]) -> ConsistencyCheck:
-        program = SimpleNamespace(
-            state_digest=lambda: replica.state, capture=lambda: ([replica.state], False)
-        )
-        return ConsistencyCheck(
-            server_id,
-            replica.version,
-            program,
-            log.append,
-            pytest.fail,
-            is_current=lambda: False,
-            compare_states=pytest.fail,
-        )
-
     for running, voters, majority in clusters():
         log: list[bytes] = []
-        checks = {server_id: start(server_id, one, log) for server_id, one in running.items()}
+        checks = {
+            server_id: check_of_1_1(server_id, one, log) for server_id, one in running.items()
+        }
         checks[TESTED].ask()
         for index, data in enumerate(log, 1):
             for server_id in list(checks):
@@ -101,3 +105,24 @@ async def test_server_alongside_release_1_1_stops_if_outvoted() -> None:
                     del checks[server_id]
             await asyncio.sleep(0)
         assert (TESTED not in checks) == bool(majority), running
+        # A server whose snapshot covers the comparison has no digest of its own.
+        late, first = check_of_1_1(7, OWN, []), len(running) + 1
+        for index, data in enumerate(reversed(log[first:]), first + 1):
+            late.take(Entry(index, 1, NORMAL, data), voters[:-1])
+
+
+@virtual
+async def test_server_keeps_running_if_one_of_the_majority_has_its_bytes_reordered() -> None:
+    for states in permutations([b"[12]", b"[ 12 ]"]):
+        log: list[bytes] = []
+        for server_id, state in enumerate([*states, b"[21]"], 1):
+            tested = await answer(server_id, Replica(state, server_id), log, is_strict=True)
+        tested.voters = (1, 2, 3)
+        for data in log:
+            tested.take(Entry(2, 1, NORMAL, data), pytest.fail)
+        assert tested.states_differ
+
+
+def test_digest_that_an_older_snapshot_lacks_is_no_difference() -> None:
+    assert not digests_differ([(None, 1), (2, 1)])
+    assert digests_differ([(None, 1), (2, 3)])

@@ -177,7 +177,8 @@ async def test_start_with_directory_of_another_server_is_refused(tmp_path: Path)
         pass
     for other in (1, 2, 123):
         with pytest.raises(RaftError, match=f"belongs to server 12, not to server {other}"):
-            await Server(other, Counter(), tmp_path, url).start()
+            async with Server(other, Counter(), tmp_path, url):
+                pass
 
 
 @pytest.mark.asyncio

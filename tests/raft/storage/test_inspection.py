@@ -150,7 +150,7 @@ def test_cut_truncates_log_before_damage_and_copies_the_rest(
         assert copy.read_bytes() == before[storage.wal_path / copy.name]
     assert indexes(inspect_storage(storage)) == list(range(1, index))
     disk, recovered = DiskStorage.open(storage)
-    disk.write_blocking(Write(recovered.hard_state, [entry(index)], None, []))
+    disk.write_blocking(Write(recovered.hard_state._replace(term=1), [entry(index)], None, []))
     disk.close()
     assert indexes(inspect_storage(storage)) == list(range(1, index + 1))
 

@@ -190,17 +190,20 @@ def test_snapshot_of_another_version_is_rejected_and_left_unchanged(
     assert contents(tmp_path) == before
 
 
-@pytest.mark.parametrize("name", ["0.snap", "db", "2.snap.tmp"])
-def test_create_accepts_only_temporary_files_and_subdirectories(name: str) -> None:
+@pytest.mark.parametrize("name", ["1.snap", "db", "1.snap.tmp"])
+def test_create_accepts_only_temporary_files_and_subdirectories(tmp_path: Path, name: str) -> None:
     """etcd's database is named db."""
-    disk, where = SimulatedDisk(random.Random(1), Path("/disk")), config(Path("/disk"))
-    for path in (where.directory, where.snapshot_path.parent, where.snapshot_path):
-        disk.make_directory(path)
-    disk.make_directory(where.snapshot_path / "0.1")
-    disk.create(where.snapshot_path / name)
+
+    class Sorted(UnflushedFiles):
+        def list_directory(self, path: Path) -> list[Path]:
+            return sorted(super().list_directory(path))
+
+    where = config(tmp_path)
+    (where.snapshot_path / "0.1").mkdir(parents=True)
+    (where.snapshot_path / name).touch()
     with suppress(DirectoryNotNew):
-        DiskStorage.create(where, b"", disk)
-    assert disk.is_directory(where.wal_path) == name.endswith(".tmp")
+        DiskStorage.create(where, b"", Sorted()).close()
+    assert where.wal_path.exists() == name.endswith(".tmp")
 
 
 def test_outdated_mark_and_its_removal_survive_a_power_failure() -> None:

@@ -40,7 +40,7 @@ async def test_overdue_connections_are_closed_in_slices(monkeypatch: pytest.Monk
     transports, valid = OpenTransports(), Transport()
     transports.update([valid, *(Transport() for _ in range(2000))])
     transports.close_if(lambda transport: transport is not valid)
-    assert sum(map(Transport.is_closing, transports)) <= 100
+    assert 99 <= sum(map(Transport.is_closing, transports)) <= 100
     await asyncio.sleep(1)
     transports.prune()
     assert transports == {valid}

@@ -12,7 +12,7 @@ import pytest
 
 from raft.codec import encode_envelopes
 from raft.transport import Transport
-from raft.transport.handshake import ACCEPTED, MAGIC, REJECTED, REMOVED, MemberRemoved
+from raft.transport.handshake import ACCEPTED, MAGIC, REJECTED, REMOVED, UNAVAILABLE, MemberRemoved
 from raft.transport.transport import MAX_UNKNOWN_PEERS
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import (
@@ -326,3 +326,27 @@ async def test_every_kind_of_connection_passes_every_check(
             code, _ = await read_answer(reader)
     assert code == {"": ACCEPTED, "removed": REMOVED}.get(flaw, REJECTED)
     assert len(other_clusters) == (flaw == "cluster")
+
+
+@virtual
+async def test_peer_that_cannot_dial_back_does_not_count_as_connected() -> None:
+    a, b = Member(1), Member(2)
+    async with cluster(a, b, connect=False):
+        a.add(b)
+        await a.reach(b)
+        assert (a.transport.is_connected(2), b.transport.is_connected(1)) == (False, False)
+
+
+@virtual
+async def test_hello_is_refused_while_the_ports_are_closing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    b = Member(2)
+    async with cluster(b):
+        monkeypatch.setattr("raft.transport.listener.close_ports", lambda _: asyncio.sleep(1))
+        async with connection(b, b"") as (reader, writer):
+            await asyncio.sleep(0.01)
+            stopping = asyncio.create_task(b.transport.stop())
+            writer.write(greeting(hello()))
+            assert (await read_answer(reader))[0] == UNAVAILABLE
+        await stopping

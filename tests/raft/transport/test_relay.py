@@ -17,6 +17,7 @@ from raft.transport.connection import dial
 from raft.transport.handshake import MemberRemoved
 from raft.transport.relay import MAX_TUNNELS_PER_PAIR
 from raft.transport.settings import Local
+from raft.transport.tunnel import Via, dial_through
 from tests.raft.transport.members import Member, cluster, heartbeat, hello, install
 from tests.support.polling import until
 from tests.support.virtual_time import virtual
@@ -532,3 +533,18 @@ async def test_no_message_is_delivered_twice_however_links_fail(faults) -> None:
         await until(lambda: sent[-1] in c.commits)
         assert len(set(c.commits)) == len(c.commits)
         assert relays(everyone) == {}
+
+
+@pytest.mark.parametrize(
+    ("urls", "problem"), [([], "no known URL"), (["https://127.0.0.1:3"], "no certificates")]
+)
+@virtual
+async def test_sender_without_a_usable_url_does_not_adopt_that_of_the_relay(urls, problem) -> None:
+    _, everyone = members()
+    a, b, _ = everyone
+    async with cluster(*everyone):
+        await asyncio.sleep(2)
+        with pytest.raises(OSError, match=problem):
+            await dial_through(a.transport._local, Via(2, b.url), hello(1, 3), urls)
+        await asyncio.sleep(0.1)
+        assert b.transport.relayed_links == []

@@ -179,10 +179,12 @@ def test_member_listens_with_and_without_tls(run: Run, pem: Path) -> None:
             secure = ("127.0.0.1", 0)
             c.addresses = await c.transport.start([secure, plain], plain=[plain])
             ports = [port for _, port in c.addresses]
-            for dialer, scheme, port in zip((a, b), ("https", "http"), ports, strict=True):
-                dialer.transport.add_peer(3, [f"{scheme}://127.0.0.1:{port}"])
-                await dialer.reach(c)
-            await c.transport.stop()
+            try:
+                for dialer, scheme, port in zip((a, b), ("https", "http"), ports, strict=True):
+                    dialer.transport.add_peer(3, [f"{scheme}://127.0.0.1:{port}"])
+                    await dialer.reach(c)
+            finally:
+                await c.transport.stop()
 
     run(scenario())
 

@@ -7,17 +7,23 @@ from unittest.mock import Mock
 
 import pytest
 
+from pyetcd.backup import newest
 from pyetcd.backup.archive.catalog import Catalog
+from pyetcd.backup.archive.choice.best_copy import read_archive
 from pyetcd.backup.archive.directory import Directory
 from pyetcd.backup.auto_restore import AutoRestore
+from pyetcd.backup.creating import SKIPPED_REVISIONS
 from pyetcd.backup.errors import BackupError
 from pyetcd.backup.evidence import NewestBackup, Survivor
 from pyetcd.backup.newest import find_newest
+from pyetcd.backup.reading import read_member
 from pyetcd.config import parse
+from pyetcd.config.config import IN_MEMORY
 from pyetcd.member.bootstrap import BootstrapError
 from raft import DiskStorage, StorageConfig
 from tests.pyetcd.backup.archive.simulated import BackedUpCluster, Storage, flip
 from tests.pyetcd.backup.sample_member import IDENTITY
+from tests.pyetcd.backup.sources import full_backup, log_of
 
 
 @pytest.mark.slow
@@ -91,3 +97,43 @@ def test_copy_is_empty_only_until_a_key_is_shipped() -> None:
             (copy,) = find_newest(Catalog(cluster.storage)).copies
             assert copy.is_empty == is_empty
             cluster.write(1.4)
+
+
+@pytest.mark.slow
+def test_restore_skips_all_known_revisions_and_reports_what_it_changes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("INFO", "pyetcd")
+    restored = read_archive(Directory(full_backup(tmp_path / "backup", log_of([])).parent))
+    auth, later = restored.data[2].auth, 2 * SKIPPED_REVISIONS
+    auth.add_user("root", "hash")
+    auth.grant_role("root", "root")
+    auth.enable()
+    monkeypatch.setattr(newest, "read_archive", lambda _: restored._replace(later_revisions=later))
+    monkeypatch.setattr(newest, "create_members", create := Mock(wraps=newest.create_members))
+    config = parse([f"--{name}-dir={tmp_path / name}" for name in ("backup", "data")], {})
+    asyncio.run(AutoRestore(config, config.backups).restore(IDENTITY))
+    assert read_member(StorageConfig(config.data_dir)).v3.revision > 1 + later
+    assert create.call_args.kwargs == {
+        "predecessor": IDENTITY.cluster_id,
+        "evidence": (0, 1 + later),
+    }
+    for text in ("revision 1; any later writes are lost", "must log in again", "admits only root"):
+        assert text in caplog.text
+
+
+def test_member_in_memory_is_not_restored(tmp_path: Path) -> None:
+    config = parse([f"--backup-dir={tmp_path}", f"--data-dir={IN_MEMORY}"], {})
+    with pytest.raises(BootstrapError, match="needs a --data-dir on a disk"):
+        asyncio.run(AutoRestore(config, config.backups).restore(IDENTITY))
+
+
+def test_polling_opens_the_location_once_and_without_backoff(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    open_location, config = Mock(return_value=Storage()), parse([f"--backup-dir={tmp_path}"], {})
+    monkeypatch.setattr("pyetcd.backup.auto_restore.open_location", open_location)
+    backups = AutoRestore(config, config.backups)
+    for _ in range(2):
+        asyncio.run(backups.find_newest())
+    open_location.assert_called_once_with(tmp_path, backoff=False)

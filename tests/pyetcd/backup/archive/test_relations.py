@@ -1,5 +1,6 @@
 """How the histories in a location relate to each other and to a member."""
 
+from itertools import permutations, product
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -228,3 +229,40 @@ def test_running_cluster_awaits_a_member_only_if_it_has_a_quorum_without_it(
     listed = [branches_of(recorded(backup(100, cluster=2), parent=1))]
     skipped = latecomer.find_awaiting(listed, (1, 1, 9), "x", lambda _: 2)
     assert skipped == (0 if is_awaited else None)
+
+
+def test_late_member_skips_what_all_locations_hold_apart_from_its_own_cluster(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    members = [SimpleNamespace(name=name, client_urls=name != "x") for name in "abx"]
+    state = Mock(**{"applier.cluster.in_order.return_value": members})
+    monkeypatch.setattr(latecomer, "replay_to", lambda *_: state)
+    first = recorded(backup(100, cluster=2, revision=1000), parent=1)
+    second = first._replace(name=backup(110, cluster=2).name)
+    others = [recorded(backup(time, cluster=time, revision=29, url="b")) for time in (50, 150)]
+    for backups in permutations([first, second, *others]):
+        listed = [Branches(Storage(saved.name.stem), listing_of(saved)) for saved in backups]
+        # The second estimate, which omits a margin, is never negative.
+        for later in (20, 0):
+            assert latecomer.find_awaiting(listed, (1, 1, 9), "x", {later: 2}.get) == later
+
+
+def test_history_before_the_buffer_is_continued_by_its_clock_or_else_by_its_branch() -> None:
+    """The member prunes the history that it continues. A later one is the better guess."""
+    recent = RecentEntries(Mock(**{"applier.ancestry": FORCED}), 1000)
+    recent.start = Position(60, 60)
+    earlier = [Position(59, 59), Position(59, 60)]
+    positions = [*earlier, Position(59, 61), Position(60, 59), Position(61, 60)]
+    candidates = [
+        changed(backup(100, revision=100), position=position, ancestry=ancestry, clock=clock)
+        for position, ancestry, clock in product(positions, (FORCED, None), (0, 7, 8))
+    ]
+    for offset in (0, 7):
+        state = SimpleNamespace(
+            revision=200, revision_times=SimpleNamespace(offset_of={100: offset}.get)
+        )
+        for backups in permutations(candidates, 2):
+            possible = [saved for saved in backups if saved.summary.position in earlier]
+            proven = [saved for saved in possible if offset and saved.summary.clock == offset]
+            related = [saved for saved in possible if saved.summary.ancestry]
+            assert recent.own_history(listing_of(*backups), state) == (proven or related)[-1:]

@@ -5,6 +5,8 @@ from unittest.mock import Mock
 import pytest
 
 from pyetcd.backup.archive import recent_entries
+from pyetcd.backup.archive.catalog import Name
+from pyetcd.backup.archive.markers import list_markers
 from pyetcd.backup.errors import BackupError
 from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server.memory import budget
@@ -413,3 +415,38 @@ def test_failed_backup_does_not_displace_an_older_one(step: str, error: type) ->
         cluster.write(5)
         assert cluster.metric(cluster.leader, "failures_total") > 1
         assert cluster.storage.backups == saved
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("is_bucket", "max_files", "kept_by_follower"), [(False, 1, 1), (True, 1, 2), (True, 3, 3)]
+)
+def test_leader_and_follower_keep_the_configured_number_of_backups(
+    is_bucket: bool, max_files: int, kept_by_follower: int
+) -> None:
+    options = {"is_bucket": is_bucket, "max_files": max_files, "changes": 0}
+    with BackedUpCluster(2, is_shared=False, interval=2, **options) as cluster:
+        cluster.run(9)
+        members = cluster.leader, *cluster.followers
+        counts = [len(cluster.storages[member.process.server_id].backups) for member in members]
+        assert counts == [max_files, kept_by_follower]
+
+
+@pytest.mark.slow
+def test_identical_backup_under_another_cluster_id_is_neither_continued_nor_deleted() -> None:
+    with BackedUpCluster(1, interval=2, max_files=1, changes=0) as cluster:
+        content, own = cluster.storage.content, cluster.storage.backups[-1].name
+        other = Name.create(own.time, own.cluster_id + 1, "other")
+        content[other.file] = content[own.file]
+        cluster.write(5)
+        assert (own.file in content, other.file in content) == (False, True)
+
+
+def test_emptied_location_is_reported_until_it_has_a_backup_and_is_marked_again() -> None:
+    with BackedUpCluster(1, interval=2, changes=0) as cluster:
+        cluster.storage.content.clear()
+        for room in (0, 9):
+            cluster.storage.room_for_backups = room
+            cluster.run(3)
+            assert cluster.metric(cluster.leader, "missing") == (not room)
+            assert bool(list_markers(cluster.storage)) == bool(room)

@@ -308,8 +308,9 @@ def test_damaged_backup_that_prevents_eviction_is_replaced_early(new_volume: New
     assert first not in volume.backups
 
 
-def test_backup_before_a_damaged_one_is_kept(new_volume: NewVolume) -> None:
-    volume = new_volume(has_data=True, interval=10)
+@pytest.mark.parametrize("changes", [0, 1])
+def test_backup_before_a_damaged_one_is_kept(new_volume: NewVolume, changes: int) -> None:
+    volume = new_volume(has_data=True, interval=10, changes=changes)
     volume.overwrite(25)
     *_, intact, newest = volume.backups
     damage(volume, newest)

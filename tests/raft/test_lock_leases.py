@@ -88,20 +88,32 @@ async def test_lease_is_extended_as_soon_as_a_leader_reports_the_cluster_time():
         cluster.heal()
 
 
+@pytest.mark.parametrize("is_blocking", [False, True])
 @pytest.mark.parametrize("has_failed", [False, True])
 @virtual
-async def test_block_reports_an_expired_lock_unless_it_has_its_own_error(has_failed):
+async def test_block_reports_an_expired_lock_unless_it_has_its_own_error(has_failed, is_blocking):
     async def work() -> None:
-        async with Lock(cluster.servers[1], "job", seconds=2):
-            cluster.partition([1])
-            await asyncio.sleep(8)
-            cluster.heal()
-            if has_failed:
-                raise KeyError
+        cluster.partition([1])
+        await asyncio.sleep(8)
+        cluster.heal()
+        if has_failed:
+            raise KeyError
+
+    async def hold(server: raft.Server) -> None:
+        async with Lock(server, "job", seconds=2):
+            await work()
+
+    def hold_in_thread(server: raft.BlockingServer) -> None:
+        with Lock(server, "job", seconds=2):
+            server.run(work())
 
     async with Cluster(Objects) as cluster:
         with pytest.raises(KeyError if has_failed else raft.TimedOut):
-            await work()
+            await (
+                cluster.call_in_thread(1, hold_in_thread)
+                if is_blocking
+                else hold(cluster.servers[1])
+            )
 
 
 @virtual
@@ -173,3 +185,14 @@ async def test_acquire_with_a_late_response_returns_only_with_half_a_lease_left(
         await cluster.stop(1)
         await asyncio.sleep(2)
         assert (lock.is_held, rival.is_held) == (delay < 4, delay > 4)
+
+
+@pytest.mark.parametrize("method", ["acquire", "__aenter__"])
+@virtual
+async def test_waiter_that_gives_up_does_not_unlock_an_owner_on_the_same_server(method):
+    async with Cluster(Objects, 1) as cluster:
+        owner, *waiters = (getattr(Lock(cluster.servers[1], "job"), method) for _ in range(3))
+        await owner()
+        for waiter in waiters:
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(waiter(), 2)

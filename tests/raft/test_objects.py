@@ -498,17 +498,23 @@ async def test_tokens_grow_across_repeated_restores(tmp_path: Path) -> None:
     assert tokens == sorted(set(tokens))
 
 
+@pytest.mark.slow
 @virtual
-async def test_tokens_grow_across_a_forced_new_cluster() -> None:
-    async with Cluster(Objects) as cluster:
-        await Counter(cluster.servers[1], "visits").add()
-        await cluster.stop(1)
-        tokens = await take_tokens(*[cluster.servers[2]] * 9)
-        await cluster.stop(2)
-        await cluster.stop(3)
-        computer = cluster._computers[1]
-        raft.force_new_cluster(computer.directory, computer.start_process().files)
-        tokens += await take_tokens(await cluster.start(1))
+async def test_tokens_grow_across_each_forced_new_cluster() -> None:
+    async with Cluster(Objects, 1) as cluster:
+        tokens = []
+        for lost in ((2, 3), (4, 5)):
+            for server_id in lost:
+                await cluster.start(server_id)
+                await cluster.servers[1].add_server(server_id, cluster.url(server_id))
+            await Counter(cluster.servers[1], "visits").add()
+            await cluster.stop(1)
+            tokens += await take_tokens(*[cluster.servers[lost[0]]] * 9)
+            for server_id in lost:
+                await cluster.stop(server_id)
+            computer = cluster._computers[1]
+            raft.force_new_cluster(computer.directory, computer.start_process().files)
+            tokens += await take_tokens(await cluster.start(1))
     assert tokens == sorted(set(tokens))
 
 
@@ -660,5 +666,6 @@ async def test_no_server_that_is_cut_off_reads_from_its_own_copy() -> None:
             ]
         await asyncio.gather(*(read() for read in reads))
         cluster.partition([1])
+        reads.append(partial(cluster.call_in_thread, server.leader, lambda own: own.read(int)))
         for result in await asyncio.gather(*(read() for read in reads), return_exceptions=True):
             assert isinstance(result, raft.RaftError)

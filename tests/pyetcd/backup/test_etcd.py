@@ -471,3 +471,32 @@ def test_password_that_etcd_3_4_logged_is_hashed_as_a_login_reads_it(tmp_path: P
     log = write_log(tmp_path, entries(added.replace(b"?", b"\xff"))).parent
     (_, _, v3), _ = read_etcd_member(log.with_name("snap"), log, hasher=bytes.hex)
     assert v3.auth.users == {"anna": ("20c3bf", ())}
+
+
+def test_each_v3_request_is_applied_once_wherever_the_database_and_the_snapshot_end(
+    tmp_path: Path,
+) -> None:
+    for applied, saved in product(range(3), repeat=2):
+        store, directory = Store(), tmp_path / f"{applied}-{saved}"
+        for _ in range(applied):
+            store.put(PutRequest(b"a"))
+        write_database(directory, store, applied)
+        write_v2_snapshot(directory, saved, 1, _1=node())
+        write_log(directory, entries(*[LoggedRequest(put=PutRequest(b"a").encode())] * 3))
+        assert read_data_dir(directory)[2].revision == 4
+
+
+@pytest.mark.parametrize(
+    ("kind", "member", "ids"),
+    [(0, 6, {5, 26, 6}), (1, 5, {26}), (2, 6, {5, 26}), (3, 6, {5, 26, 6})],
+    ids=["voter", "removal", "update", "learner"],
+)
+def test_members_are_those_of_the_snapshot_and_the_log(
+    tmp_path: Path, kind: int, member: int, ids: set[int]
+) -> None:
+    members = node(members=node(**{"5": node(), "1a": node()}))
+    snapshot = write_v2_snapshot(tmp_path, 1, 1, _0=members, _1=node())
+    log = write_log(
+        tmp_path, [(ENTRY, LogEntry(1, 3, 2, MemberChange(kind, member).encode()).encode())]
+    )
+    assert read_etcd_member(snapshot.parent, log.parent)[1] == ids

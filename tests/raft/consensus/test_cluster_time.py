@@ -88,6 +88,7 @@ def test_bound_counts_from_when_the_confirmed_read_began() -> None:
     for context in (1, 2, 3):
         bound.ask(context)
         moment += 10
+    bound.ask(2)
     assert bound.get() is None
     bound.confirm(2, 5_000)
     assert bound.get() == 5_020

@@ -42,8 +42,9 @@ def respond(server: LabServer, senders: set[int], message: Message, term: int = 
 
 
 def passes_pre_vote(server: LabServer, peers: set[int]) -> bool:
-    server.do(lambda core: core.campaign())
+    asked = {sent.recipient for sent in server.do(lambda core: core.campaign())}
     respond(server, peers, PreVoteResponse(True))
+    assert asked == {*server.core.configuration.servers} - {1, *server.core.configuration.learners}
     return server.core.term == 2
 
 

@@ -336,3 +336,17 @@ def test_leader_commits_nothing_because_of_a_late_vote() -> None:
     leader = make_leader(terms=(1, 1))
     leader.receive(3, VoteResponse(True, 2, 1))
     assert leader.core.log.commit_index == 1
+
+
+def test_votes_and_pre_votes_of_successive_attempts_do_not_add_up() -> None:
+    """Each message is followed by a timeout, so only real votes can accumulate."""
+    for are_votes in product((False, True), repeat=3):
+        server = make_candidate(pre_vote=True)
+        for voter in (2, 3):
+            server.receive(voter, PreVoteResponse(True), term=2)
+        for voter, is_vote in enumerate(are_votes, 2):
+            server.receive(
+                voter, *((VoteResponse(True), 2) if is_vote else (PreVoteResponse(True), 3))
+            )
+            server.do(lambda core: core.campaign())
+        assert (server.core.term, server.core.role == "leader") == (2, sum(are_votes) > 1)

@@ -1,5 +1,6 @@
 """Membership changes in a running cluster (thesis chapter 4)."""
 
+import logging
 from contextlib import suppress
 from itertools import product
 
@@ -241,3 +242,16 @@ def test_removed_leader_stays_until_another_server_is_elected() -> None:
     ] == [3]
     leader.receive(3, HeartbeatResponse(0), term=3)
     assert leader.core.role == "follower"
+
+
+@pytest.mark.parametrize("count", [1, 2, 3, 4])
+def test_restarted_server_applies_all_changes_but_the_last_without_a_commit_index(
+    count: int,
+) -> None:
+    old = make_server()
+    for index in range(2, 2 + count):
+        change = encode_change(make_change((ADD_VOTER, index + 2)))
+        old.disk.entries.append(Entry(index, 1, CONFIG, change))
+    server = LabServer(old.config, old.disk, 1, logging.getLogger(), old.fetch)
+    server.run()
+    assert server.core.configuration.voters == tuple(range(1, 3 + count))

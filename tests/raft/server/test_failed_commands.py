@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from raft import CommandFailed, RaftError, Stopped
+from raft import CommandFailed, RaftError, Stopped, TimedOut
 from raft.codec import pack
 from raft.server.divergence.outcomes import REPORT_KEY, Outcomes
 from raft.testing import Cluster
@@ -184,3 +184,15 @@ async def test_learners_have_no_say_in_whether_a_command_has_failed() -> None:
             with pytest.raises(RaftError, match="but not on the others"):
                 await asyncio.wait_for(cluster.servers[learner].wait_closed(), 10)
         assert await voter.propose(b"1") == 100
+
+
+@pytest.mark.slow
+@virtual
+async def test_read_does_not_skip_a_command_whose_failure_is_undecided() -> None:
+    async with Cluster(numbered(2)) as cluster:
+        await asyncio.sleep(3)
+        for server_id in cluster.servers:
+            cluster.slow_down_disk(server_id, 1)
+        assert await cluster.servers[1].propose(b"7") == 7
+        with pytest.raises(TimedOut):
+            await cluster.servers[2].read_barrier(timeout=0.5)

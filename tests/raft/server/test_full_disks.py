@@ -38,3 +38,18 @@ async def test_reads_work_after_a_crash_while_most_disks_are_full(
             await server.read_barrier(timeout=60)
         cluster.heal()
         assert await cluster.servers[1].propose(b"1", timeout=60) > confirmed
+
+
+@pytest.mark.slow
+@virtual
+async def test_snapshot_that_does_not_fit_replaces_no_log_file() -> None:
+    async with Cluster(Counter, 1) as cluster:
+        for _ in range(5):
+            await cluster.servers[1].propose(b"1".ljust(100_000))
+        cluster.fill_disk(1)
+        with pytest.raises(RaftError, match="no snapshot was saved"):
+            await cluster.servers[1].save_snapshot()
+        await asyncio.sleep(1)
+        cluster.heal()
+        await cluster.stop(1)
+        assert await (await cluster.start(1)).propose(b"1") == 6

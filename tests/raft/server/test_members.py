@@ -167,16 +167,22 @@ async def test_removed_server_stops_and_cannot_rejoin() -> None:
         assert await server.propose(b"1") == 1
 
 
+@pytest.mark.slow
 @virtual
-async def test_removed_id_stays_unusable_after_a_restart_from_a_snapshot() -> None:
-    async with Cluster(Counter, 2) as cluster:
-        await cluster.servers[1].remove_server(2)
-        await cluster.servers[1].save_snapshot()
-        for server_id in (1, 2):
+async def test_removed_ids_stay_unusable_after_a_restart_from_a_snapshot() -> None:
+    async with Cluster(Counter) as cluster:
+        for server_id in (2, 3):
+            await cluster.servers[1].remove_server(server_id)
             await cluster.stop(server_id)
+        await asyncio.sleep(1)
+        await cluster.servers[1].save_snapshot()
+        await cluster.stop(1)
         server = await cluster.start(1)
-        with pytest.raises(InvalidRequest, match="its ID cannot be used again"):
-            await server.add_server(2, cluster.url(2))
+        for server_id in (2, 3):
+            with pytest.raises(InvalidRequest, match="its ID cannot be used again"):
+                await server.add_server(server_id, cluster.url(server_id))
+            with pytest.raises(MemberRemoved):
+                await asyncio.wait_for((await cluster.start(server_id)).wait_closed(), 5)
 
 
 @virtual

@@ -344,3 +344,14 @@ def test_invalid_urls_are_rejected(url: str, text: str) -> None:
 def test_invalid_settings_are_rejected(options: dict[str, object]) -> None:
     with pytest.raises(InvalidRequest):
         Server(1, Counter(), "nowhere", "http://a:1", **options)  # type: ignore[arg-type]
+
+
+@virtual
+async def test_stop_does_not_confirm_a_pending_read() -> None:
+    async with Cluster(Counter, 2) as cluster:
+        cluster.partition([1])
+        reading = asyncio.create_task(cluster.servers[1].read_barrier())
+        await asyncio.sleep(0.1)
+        await cluster.stop(1)
+        with pytest.raises(Stopped):
+            await reading

@@ -9,6 +9,7 @@ import pytest
 from raft import CommandFailed, Context, InvalidRequest, OutcomeUnknown, RaftError, Server
 from raft.server.membership.releases import Release
 from raft.testing import Cluster
+from tests.raft.server import applications
 from tests.raft.server.applications import Counter
 from tests.raft.server.old_releases import restart_as
 from tests.support.virtual_time import virtual
@@ -237,3 +238,18 @@ async def test_non_voter_also_holds_back_a_new_version() -> None:
             await cluster.stop(2)
             await cluster.start(2, version=version)
             await until_version(voter, version)
+
+
+@pytest.mark.slow
+@virtual
+async def test_new_version_promotes_no_learner() -> None:
+    async with Cluster(applications.Counter, 0, version=2) as cluster:
+        voter = await cluster.start(2, founders={2: cluster.url(2)}, version=1)
+        for learner in (1, 3):
+            await cluster.start(learner)
+            await voter.add_server(learner, cluster.url(learner), votes=False)
+        await cluster.stop(2)
+        voter = await cluster.start(2, version=2)
+        await asyncio.sleep(3)
+        assert voter.version == 2
+        assert [peer.votes for peer in voter.status().servers.values()] == [False, True, False]

@@ -355,12 +355,14 @@ def test_failed_open_unlocks_directory(storage: DiskStorage, tmp_path: Path) -> 
             reopen(storage, tmp_path)
 
 
-def test_open_removes_incomplete_files(storage: DiskStorage, tmp_path: Path) -> None:
+def test_open_removes_incomplete_files_and_no_others(storage: DiskStorage, tmp_path: Path) -> None:
+    for directory, name in product((storage.wal_path, storage.snapshot_path), ("db", "a.tmp.old")):
+        (directory / name).touch()
+    before = contents(tmp_path)
     storage.begin_snapshot(meta(5, 1)).write(b"half")
-    unfinished = tmp_path / "data/member/wal/0000000000000002-0000000000000001.wal.tmp"
-    unfinished.write_bytes(b"half")
+    (storage.wal_path / "0000000000000002-0000000000000001.wal.tmp").write_bytes(b"half")
     reopen(storage, tmp_path)
-    assert not list((tmp_path / "data").rglob("*.tmp"))
+    assert contents(tmp_path) == before
 
 
 def test_create_removes_incomplete_snapshot(tmp_path: Path) -> None:
@@ -419,7 +421,10 @@ def test_release_keeps_old_snapshots_only_up_to_a_size(tmp_path: Path) -> None:
 def test_release_durably_removes_exactly_the_unneeded_files_beyond_the_limits(
     is_full: bool,
 ) -> None:
-    """Each entry has a log file and a snapshot. A full disk lowers every limit but 0 to 1."""
+    """Each entry has a log file and a snapshot. A full disk lowers every limit but 0 to 1.
+
+    Unfinished snapshots replace nothing.
+    """
     for max_wals, max_snapshots, released in product((0, 1, 3), (0, 1, 3), range(1, 6)):
         disk = SimulatedDisk(random.Random(released), Path("/disk"))
         where = config(Path("/disk"), max_wals, max_snapshots)
@@ -428,6 +433,8 @@ def test_release_durably_removes_exactly_the_unneeded_files_beyond_the_limits(
             storage.write_blocking(write(HardState(1, 1, index), entries(index, index, 1, 10_000)))
             save(storage, meta(index, 1), [b"state"])
         storage.release(meta(released, 1))
+        storage.begin_snapshot(meta(6, 1))
+        storage.receive_snapshot(meta(7, 1))
         if is_full:
             disk.is_full = True
             storage.make_room()

@@ -4,12 +4,14 @@ import asyncio
 import gc
 import ssl
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from raft.transport.connection import greet
+from raft.transport.dialing import open_protocol, open_stream
 from raft.transport.handshake import ACCEPTED, UNAVAILABLE
 from raft.transport.open_tls import TrackedTls
 from scripts.harness.processes import free_port
@@ -202,5 +204,26 @@ def test_both_ends_of_a_connection_are_tracked(run: Run, pem: Path) -> None:
         server.sslobject_class = client.sslobject_class = Tracked
         async with cluster(*(Member(id_, server_tls=server, client_tls=client) for id_ in (1, 2))):
             assert sides == {False, True}
+
+    run(scenario())
+
+
+@pytest.mark.parametrize(
+    "connect", [open_stream, partial(open_protocol, asyncio.Protocol)], ids=["stream", "protocol"]
+)
+def test_dialer_verifies_the_name_that_it_was_given_and_tracks_the_connection(
+    run: Run, pem: Path, monkeypatch: pytest.MonkeyPatch, connect
+) -> None:
+    monkeypatch.setattr("raft.transport.dialing.look_up", AsyncMock(return_value=["127.0.0.1"]))
+    monkeypatch.setattr("raft.transport.dialing.report_open", report_open := Mock())
+
+    async def scenario() -> None:
+        server, client = contexts(pem, trust=True)
+        async with cluster(member := Member(1, server_tls=server)):
+            with pytest.raises(ssl.SSLCertVerificationError, match="mismatch"):
+                await connect("localhost", member.port, client)
+            report_open.side_effect = lambda transport: transport.abort()
+            await connect("127.0.0.1", member.port, client)
+            report_open.assert_called_once()
 
     run(scenario())

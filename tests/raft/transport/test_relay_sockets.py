@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from raft.messages import Envelope, Propose
+from raft.transport import Tuning
 from raft.transport.tunnel import Via, dial_through
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.firewall import connect_around_firewall
@@ -124,10 +125,11 @@ def test_certificate_in_a_tunnel_must_name_the_host_that_the_sender_expects(
     run: Run, tmp_path: Path
 ) -> None:
     async def scenario() -> None:
-        a, b, c = (Member(id_, tuning=QUICK, **secure(tmp_path)) for id_ in (1, 2, 3))
+        a, b, c = (Member(id_, tuning=Tuning(), **secure(tmp_path)) for id_ in (1, 2, 3))
         async with cluster(a, b, c, connect=False):
-            b.add(a, c)
-            await until(lambda: 3 in b.transport._relay_targets())
+            # A real link to the recipient could count as congested on a busy machine.
+            b.transport.add_peer(1, [])
+            b.transport._relay._targets = lambda: {3: c.url}
             other = c.url.replace("127.0.0.1", "localhost")
             with pytest.raises(OSError, match="not valid for 'localhost'"):
                 await dial_through(a.transport._local, Via(2, b.url), hello(1, 3), [other])

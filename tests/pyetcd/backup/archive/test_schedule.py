@@ -433,13 +433,26 @@ def test_leader_and_follower_keep_the_configured_number_of_backups(
 
 
 @pytest.mark.slow
-def test_identical_backup_under_another_cluster_id_is_neither_continued_nor_deleted() -> None:
-    with BackedUpCluster(1, interval=2, max_files=1, changes=0) as cluster:
+def test_identical_backups_under_another_cluster_id_are_neither_continued_nor_deleted() -> None:
+    with BackedUpCluster(1, interval=2, max_files=1) as cluster:
         content, own = cluster.storage.content, cluster.storage.backups[-1].name
-        other = Name.create(own.time, own.cluster_id + 1, "other")
-        content[other.file] = content[own.file]
-        cluster.write(5)
-        assert (own.file in content, other.file in content) == (False, True)
+        others = {Name.create(own.time, own.cluster_id + 1, member).file for member in "ab"}
+        content |= dict.fromkeys(others, content[own.file])
+        cluster.write(7)
+        assert content.keys() & {own.file, *others} == others
+
+
+@pytest.mark.slow
+def test_pruning_does_not_count_the_backups_that_other_members_have_just_saved() -> None:
+    class Mirrored(dict[str, bytes]):
+        def __setitem__(self, name: str, data: bytes) -> None:
+            self.update({name.replace("m1.db", f"m{number}.db"): data for number in range(3)})
+
+    storage = Storage()
+    storage.content = Mirrored()
+    with BackedUpCluster(1, storage=storage, interval=10**9, max_files=1, changes=0) as cluster:
+        cluster.run(1)
+        assert len(storage.backups) == 3
 
 
 def test_emptied_location_is_reported_until_it_has_a_backup_and_is_marked_again() -> None:

@@ -29,6 +29,7 @@ class Disk:
     def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.path, self.backups, self.is_damaged = path, [OWN], False
         self.total_bytes, self.kept_bytes, self.newest_changes, self.least_useful = 90, 60, 0, 0
+        self.size, self.member_bytes, self.evictable_bytes, self.restorable_since = 100, 50, 0, 1
         self.evictions: list[tuple[int, int]] = []
         for name in ("Catalog", "DataFiles"):
             monkeypatch.setattr(space, name, lambda *_: self)
@@ -36,7 +37,7 @@ class Disk:
         monkeypatch.setattr(space, "check_digest", self.check_digest)
         monkeypatch.setattr(space.Sizes, "of", lambda _: SimpleNamespace(state=10))
         monkeypatch.setattr(
-            "shutil.disk_usage", lambda _: SimpleNamespace(free=100 - self.total_bytes)
+            "shutil.disk_usage", lambda _: SimpleNamespace(free=self.size - self.total_bytes)
         )
         self.location = Directory(path)
 
@@ -54,7 +55,13 @@ class Disk:
         return Listing([[saved] for saved in self.backups], {})
 
     def reserve(self, _: object) -> Reserve:
-        return Reserve(required=10, upcoming=20, preferred=40, least_useful=self.least_useful)
+        return Reserve(
+            required=10,
+            upcoming=20,
+            preferred=40,
+            used=self.member_bytes,
+            least_useful=self.least_useful,
+        )
 
     def take_inventory(self, _location: object, _listing: object, history: list, *_: object) -> Any:
         self.history, self.newest = history, history[-1]
@@ -65,6 +72,7 @@ class Disk:
 
     def evict(self, allowance: int, limit: int, _: object) -> None:
         self.evictions.append((allowance, limit))
+        self.total_bytes -= self.evictable_bytes
 
     def check_digest(self, _: Path) -> None:
         if self.is_damaged:
@@ -119,13 +127,26 @@ async def test_extra_backup_is_requested_only_if_it_allows_a_needed_eviction(dis
 
 
 @virtual
-async def test_backup_that_is_deleted_and_copied_back_is_verified_again(disk: Disk) -> None:
+async def test_backup_that_is_deleted_and_copied_back_is_verified_again(
+    disk: Disk, caplog: pytest.LogCaptureFixture
+) -> None:
     managed, saved = disk.manage([]), [OWN, backup(200, cluster=2)]
     for is_damaged in (False, True):
         disk.is_damaged, disk.backups = is_damaged, saved
         for newest in saved:
             managed.follow([newest])
             await managed.make_room(disk)
-            assert managed.needs_full_backup == is_damaged
+            assert managed.needs_full_backup == (newest.name.file in caplog.text) == is_damaged
         disk.backups = []
         await managed.make_room(disk, changes=1)
+
+
+@virtual
+async def test_shortage_ends_if_the_disk_grows_but_not_if_the_members_files_shrink(
+    disk: Disk,
+) -> None:
+    disk.evictable_bytes, managed = 20, disk.manage([OWN])
+    for size, member_bytes, is_short in ((100, 50, True), (150, 0, True), (200, 0, False)):
+        disk.size, disk.member_bytes = size, member_bytes
+        await managed.make_room(disk)
+        assert managed.is_short == is_short

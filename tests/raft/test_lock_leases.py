@@ -181,7 +181,7 @@ async def test_acquire_with_a_late_response_returns_only_with_half_a_lease_left(
         lock, rival = Lock(server, "job", seconds=4), Lock(server, "job")
         monkeypatch.setattr(server, "propose", respond_late)
         with pytest.raises(raft.TimedOut) if delay > 4 else nullcontext():
-            await lock.acquire(timeout=9)
+            await lock.acquire(timeout=delay + 0.5)
         await cluster.stop(1)
         await asyncio.sleep(2)
         assert (lock.is_held, rival.is_held) == (delay < 4, delay > 4)

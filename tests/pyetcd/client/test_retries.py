@@ -141,7 +141,7 @@ def test_write_follows_no_redirect_that_may_lead_to_its_result(monkeypatch):
         stops = method != "GET" and (status == 303 or (status == 302 and path != WRITE.target))
         with pytest.raises(Unavailable, match="may have been") if stops else nullcontext():
             complete(Endpoints(URLS, transport=transport).send(WRITE._replace(method=method)))
-        assert len(transport.sent) == 2 - stops
+        assert [url for url, _ in transport.sent[1:]] == ([] if stops else [URLS[1] + path])
 
 
 @pytest.mark.parametrize("location", ["", "ftp://a:1/", "http://c:1/", "/loop"])

@@ -59,11 +59,15 @@ class GoCommand(click.Command):
         proposed = synonyms.V2_FLAGS if is_of_v2 else synonyms.V3_FLAGS
         with augment_usage_errors(ctx):
             params = self.get_params(ctx)
+            off: list[click.Parameter] = []
             flags, arguments = split_arguments(
-                [*top.params, *params], args, between=True, proposed=proposed
+                [*top.params, *params], args, between=True, proposed=proposed, on_false=off.append
             )
             own = {spelled for param in params for spelled in (*param.opts, *param.secondary_opts)}
             above = [flag for flag in flags if flag.partition("=")[0] not in own]
+            for param in top.params:
+                if param in off and param.expose_value:  # A variable may have turned it on.
+                    ctx.obj = replace(ctx.obj, **{str(param.name): False})
             if above:
                 ctx.obj = replace(ctx.obj, **_given(top, above))
         return super().parse_args(
@@ -252,11 +256,13 @@ def split_arguments(
     *,
     between: bool,
     proposed: Mapping[str, str] = MappingProxyType({}),
+    on_false: Callable[[click.Option], None] = lambda _: None,
 ) -> tuple[list[str], list[str]]:
     """Split `args` into (flags, arguments), normalizing flags to `--flag=value` or `--switch`.
 
     Unless `between` is true, flag parsing stops at the first argument. `proposed` maps unsupported
-    flags to suggestions. Raises Misuse if a flag is unknown or has a missing or invalid value.
+    flags to suggestions. click has no spelling for `--switch=false`, so those go to `on_false`.
+    Raises Misuse if a flag is unknown or has a missing or invalid value.
     """
     options = _options(params)
     flags: list[str] = []
@@ -290,6 +296,7 @@ def split_arguments(
             flags.append(spelled)
         else:
             flags = [flag for flag in flags if flag != spelled] + option.secondary_opts
+            on_false(option)
     return flags, arguments
 
 

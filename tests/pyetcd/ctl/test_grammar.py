@@ -1,10 +1,13 @@
 """Command lines are parsed as by Go's flag package."""
 
+from itertools import product
+
 import click
 import pytest
 
 from pyetcd.base.parsers.go_duration import parse_duration
-from pyetcd.ctl.grammar import split_arguments
+from pyetcd.ctl.grammar import GoCommand, split_arguments
+from pyetcd.ctl.main import pyetcdctl
 
 PARAMS = [
     click.Option(["--ttl"], default="0"),
@@ -34,6 +37,18 @@ def test_flags_are_split_from_arguments(
     args: list[str], flags: list[str], arguments: list[str]
 ) -> None:
     assert split_arguments(PARAMS, args, between=True) == (flags, arguments)
+
+
+@pytest.mark.parametrize("name", ["insecure-skip-tls-verify", "insecure-transport", "hex"])
+def test_last_value_of_a_global_switch_overrides_earlier_ones_and_the_variable(name, monkeypatch):
+    field = name.replace("-", "_")
+    show = GoCommand("show", callback=click.pass_obj(lambda settings: getattr(settings, field)))
+    monkeypatch.setattr(pyetcdctl, "commands", {"show": show})
+    for variable, before, after in product([True, False], *[[(), (True,), (False,)]] * 2):
+        monkeypatch.setenv(f"ETCDCTL_{field.upper()}", str(variable))
+        args = [f"--{name}={value}" for value in before + after]
+        args.insert(len(before), "show")
+        assert pyetcdctl.main(args, standalone_mode=False) is (variable, *before, *after)[-1]
 
 
 def test_group_flags_are_parsed_only_up_to_the_subcommand() -> None:

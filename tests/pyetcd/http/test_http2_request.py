@@ -173,3 +173,28 @@ def test_certificate_identifies_nobody_if_any_header_reveals_a_proxy(version: in
                 assert (call.common_name, call.has_certificate) == ("root" * is_own, is_own)
             assert request.is_secure == bool(extra)
             request.respond(200)
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("header", [b"authorization", b"token"])
+def test_request_inherits_no_identity_from_another_request_or_connection(
+    version: int, header: bytes
+) -> None:
+    """A proxy's connection carries many users, and two CAs may issue the same serial number."""
+    context, requests, expected = SimpleNamespace(names_users=True), [], []
+    pairs = product([b"Basic YQ==", b"Basic yq==", b"", None], repeat=2)
+    values = [value for pair in pairs for value in pair]
+    for user in ("root", "guest", ""):
+        certificate = {"subject": [[("commonName", user)]], "serialNumber": "01"} if user else None
+        server, wire = Server(requests.append), Wire(requests.append)
+        extra = {"sslcontext": context, "peercert": certificate}
+        wire.transport.get_extra_info = server.transport.get_extra_info = extra.get
+        for number, value in enumerate(values):
+            sent = (b"other", b"") if value is None else (header, value)
+            if version == 1:
+                wire.send(b"GET / HTTP/1.1\r\nHost: x\r\n%b: %b\r\n\r\n" % sent)
+            else:
+                server.receive(head(2 * number + 1, GET + field(*sent)))
+            requests[-1].respond(200)
+            expected.append((user, value))
+    assert [(request.common_name, request.header(header)) for request in requests] == expected

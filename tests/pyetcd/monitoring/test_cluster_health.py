@@ -12,6 +12,7 @@ from pyetcd.monitoring.cluster_health import ClusterHealth, observe_peer
 from pyetcd.monitoring.report import Report
 from pyetcd.monitoring.shared_rounds import PAUSE_SECONDS, SharedRounds
 from pyetcd.server.cluster.peer_pages import Answer, Unreachable
+from raft import STALL_SECONDS
 from tests.pyetcd.fake_server import FIRST, SECOND, THIRD, FakeServer
 from tests.support.http import Wire, request
 from tests.support.virtual_time import virtual
@@ -131,3 +132,15 @@ async def test_caller_never_gets_reports_from_before_its_request() -> None:
         await asyncio.sleep(0.2)
     await asyncio.sleep(3)
     assert results == [True] * 20
+
+
+@virtual
+async def test_verdict_waits_until_a_write_to_the_own_disk_turns_out_to_hang() -> None:
+    server = FakeServer(members=(FIRST,))
+    server.config, server.is_learner, server.node.core.awaits_disk = parse([], {}), False, True
+    own = Report(FIRST.id, leader=FIRST.id, responsive=[FIRST.id])
+    wire = Wire(ClusterHealth(server, Mock(report=lambda: own), Mock()).verdict).send(request())
+    await asyncio.sleep(STALL_SECONDS)
+    own.stalled, server.node.core.awaits_disk = [FIRST.id], False
+    await asyncio.sleep(1)
+    assert not json.loads(wire.response().body)["writable"]

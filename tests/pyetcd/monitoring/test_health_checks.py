@@ -127,3 +127,21 @@ def test_member_is_neither_healthy_nor_ready_if_no_quorum_confirms_a_read(is_lea
         wire = begin(server, path + query)
         server.readers.pop()(RaftInternal("etcdserver: request timed out"))
         assert wire.response().status == 503
+
+
+@pytest.mark.parametrize("alarms", [(), ("NOSPACE",), ("CORRUPT",), ("NOSPACE", "CORRUPT")])
+def test_probe_ignores_only_the_alarms_that_it_excludes_by_name(alarms):
+    words = "", "NOSPACE", "CORRUPT", "data_corruption"
+    for excluded in product(words, repeat=2):
+        is_healthy = {*alarms} <= {*excluded}
+        for path, passes in {
+            "/health?": is_healthy,
+            "/health?serializable=true&": is_healthy,
+            "/readyz?": "CORRUPT" not in alarms or "data_corruption" in excluded,
+            "/livez?": True,
+        }.items():
+            server = FakeServer()
+            wire = begin(server, path + "&".join(f"exclude={word}" for word in excluded), *alarms)
+            for confirm in server.readers:
+                confirm(None)
+            assert wire.response().status == (200 if passes else 503)

@@ -3,6 +3,7 @@
 import json
 import random
 from dataclasses import asdict, replace
+from itertools import permutations, product
 
 import pytest
 
@@ -93,6 +94,9 @@ BACKUPS = {"backup_interval": 3600.0, "backup_time": NOW - 60, "changes_interval
         ("ambiguous_restore", {}, {"is_restore_ambiguous": True}),
         ("open_api", {}, {"open_api": "anyone can write; run this"}),
         ("mixed_versions", {}, {"version": "1.3.0"}),
+        ("certificate_reload", {}, {"is_reload_failing": True}),
+        ("log", {}, {"is_log_failing": True}),
+        ("crl_unusable", {}, {"unusable_crls": ["client"]}),
         ("crl_unusable", {}, {"unusable_crls": ["peer"]}),
         ("disk_stalled", {}, {"stalled": [3], "disk_seconds": 3.0}),
         ("not_ready", {}, {"problem": "it is catching up"}),
@@ -102,6 +106,15 @@ BACKUPS = {"backup_interval": 3600.0, "backup_time": NOW - 60, "changes_interval
 def test_each_check_has_its_own_cause(check, fine, wrong):
     assert checks(members(**fine)) == []
     assert checks(members(**(fine | wrong))) == [check]
+    # Neither the member's role nor another problem may hide the issue.
+    leaders = (1,) if check in ("not_ready", "disconnected") else (0, 1, 3)
+    needs_link = check in ("not_ready", "disconnected", "slow_disk", "disk_stalled")
+    for leader, is_learner, is_linked in product(leaders, (False, True), {True, needs_link}):
+        *others, last = members(leader=leader, **(fine | wrong))
+        for other in others:
+            other.report.responsive = [1, 2, 3] if is_linked else [1, 2]
+        for observed in permutations([*others, last._replace(is_learner=is_learner)]):
+            assert check in checks(observed)
 
 
 @pytest.mark.parametrize(
@@ -293,8 +306,10 @@ def test_verdict_distinguishes_paused_partitioned_and_dead_members():
     assert "one-way partition" in verdict([*others, last]).issues[0].text
 
 
-def test_alarm_names_its_member():
-    (issue,) = verdict(members(leader=3, alarms=["CORRUPT"], alarm_owners=["CORRUPT 2"])).issues
+def test_alarm_that_only_the_leader_has_applied_blocks_writes_and_names_its_member():
+    found = verdict(members(leader=3, alarms=["CORRUPT"], alarm_owners=["CORRUPT 2"]))
+    assert not found.writable
+    (issue,) = found.issues
     assert (issue.member, issue.text) == (
         "m2",
         "The alarm CORRUPT is active. It was raised for m2.",

@@ -1,11 +1,19 @@
 """The record of a cluster's predecessor is part of the replicated state."""
 
+from itertools import product
+
 import pytest
 
 import raft
 from pyetcd.backup.reading import NoObserver
 from pyetcd.server.apply import Applier
-from pyetcd.server.branches.ancestry import FORCED, Ancestry, capture_ancestry, take_ancestry
+from pyetcd.server.branches.ancestry import (
+    FORCED,
+    Ancestry,
+    capture_ancestry,
+    is_same_start,
+    take_ancestry,
+)
 from pyetcd.server.branches.revision_floor import Bump
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.commands import COMMAND_VERSION, RemoveMember, config_change
@@ -40,20 +48,6 @@ def test_each_forced_cluster_records_the_last_entry_before_it() -> None:
     assert records == [RESTORED, first, first, second]
 
 
-@pytest.mark.parametrize(
-    ("other", "is_same"),
-    [
-        (RESTORED, True),
-        (RESTORED._replace(first_revision=100), True),
-        (RESTORED._replace(first_revision=101), False),
-        (RESTORED._replace(raft_index=8), False),
-        (None, False),
-    ],
-)
-def test_records_match_unless_their_forks_or_first_revisions_differ(other, is_same) -> None:
-    assert RESTORED._replace(first_revision=100).matches(other) == is_same
-
-
 def test_revisions_need_raising_only_until_they_are_raised_or_a_member_has_started() -> None:
     restored = RESTORED.requesting(Bump(3, 9))
     assert new_applier(None).pending_bump is None
@@ -75,12 +69,22 @@ def test_directory_that_release_1_4_restored_gets_the_floor_that_it_was_promised
     assert Ancestry.decode([1, 7, 2, 5, 0, 0]).requested_bump is None
 
 
-def test_branches_with_the_same_first_revision_differ_by_their_start_times() -> None:
-    first, second, unknown = (RESTORED._replace(first_revision=9, started_at=n) for n in (1, 2, 0))
-    assert (first.matches(first), first.matches(second), first.matches(unknown)) == (1, 0, 1)
-
-
 def test_truncated_record_is_an_error() -> None:
     (chunk,) = capture_ancestry(RESTORED)
     with pytest.raises(ValueError, match="incomplete"):
         take_ancestry(iter([chunk[:-1]]))
+
+
+@pytest.mark.parametrize(
+    "field", ["cluster_id", "raft_index", "term", "revision", "first_revision", "started_at"]
+)
+def test_records_match_unless_their_forks_or_their_known_starts_differ(field: str) -> None:
+    for values in product(range(3), repeat=2):
+        one, other = (RESTORED._replace(**{field: value}) for value in values)
+        is_unknown = 0 in values and field in ("first_revision", "started_at")
+        assert one.matches(other) == is_same_start(one, other) == (one == other or is_unknown)
+
+
+def test_cluster_that_began_empty_matches_no_branch() -> None:
+    for one, other in product((None, RESTORED), repeat=2):
+        assert is_same_start(one, other) == (one is other)

@@ -1,5 +1,7 @@
 """The effect of the commands that start a branch. That of release 1.4 must never change."""
 
+from itertools import product
+
 import pytest
 
 import raft
@@ -67,3 +69,16 @@ def test_restored_cluster_allows_the_commands_that_built_its_state() -> None:
     created = Applier([V2State(), state], Membership(1), NoObserver())
     for applier in (restored, created):
         assert applier.cluster.command_version == version_of(command)
+
+
+def test_forced_start_of_a_restored_member_exceeds_its_data_and_both_requests() -> None:
+    bumps = [Bump(*fields) for fields in product((10, 50), (10, 50), (1, 5))]
+    for restored, forced, stored in product(bumps, bumps, (5, 70)):
+        applier = Applier([V2State(), V3State()], Membership(1), NoObserver())
+        applier.ancestry = RESTORED.requesting(restored)
+        applier.states[0].store.skip_to(stored)
+        command = RaiseRevisions(forced, FLOOR, IN_2026, 3)
+        applier.apply([raft.Entry(8, 3, raft.NORMAL, encode(FORCED, command), 0)])
+        index, revision, step, _ = map(max, restored, forced)
+        expected = [max(index, stored) + step, revision + step]
+        assert [state.revision for state in applier.states] == expected

@@ -23,8 +23,10 @@ from pyetcd.proxy import Proxy, commands
 from pyetcd.proxy.commands import TcpGateway, start_grpc_proxy
 from pyetcd.testing.certificates import Authority
 from scripts.harness.processes import free_port
+from tests.pyetcd.proxy.proxies import CLOSE, OK
 from tests.support.http import request
-from tests.support.upstream import exchange
+from tests.support.polling import until
+from tests.support.upstream import Upstream, answering, exchange
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
@@ -183,3 +185,38 @@ async def test_discovered_members_without_tls_are_used_only_on_request(
     discover.side_effect = BadSetting("no records")
     with pytest.raises(ListenError, match="no records"):
         await start(parse_words(words))
+
+
+async def test_metrics_port_of_the_grpc_proxy_forwards_only_health_checks() -> None:
+    """That port usually asks for no certificate."""
+    port, checks = free_port(), ("/health", "/proxy/health")
+    others = "/v2/keys/a", "/v3/kv/range", "/health/../v2/keys/a", "/health/cluster"
+    async with Upstream(answering(OK)) as upstream, AsyncExitStack() as running:
+        words = ["start", f"--listen-addr=127.0.0.1:{free_port()}", f"--endpoints={upstream.url}"]
+        proxy = await start_grpc_proxy(
+            parse_grpc_proxy([*words, f"--metrics-addr=127.0.0.1:{port}"])
+        )
+        running.push_async_callback(proxy.stop)
+        for method, path in product(("GET", "PUT", "POST"), checks + others):
+            ((status, _),) = await exchange(port, request(method, path, headers=CLOSE))
+            assert (status == 200) == (method == "GET" and path in checks)
+    assert len(upstream.requests) == len(checks)
+
+
+async def test_member_list_is_verified_with_the_given_ca_even_if_one_endpoint_has_no_tls(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(commands, "AsyncClient", client := Mock(return_value=AsyncMock()))
+    words = [
+        "start",
+        f"--listen-addr=127.0.0.1:{free_port()}",
+        f"--cacert={Authority(tmp_path).path}",
+    ]
+    words += [f"--endpoints={scheme}://127.0.0.1:{free_port()}" for scheme in ("http", "https")]
+    proxy = await start_grpc_proxy(
+        parse_grpc_proxy([*words, "--endpoints-auto-sync-interval=10ms"])
+    )
+    await until(lambda: client.called)
+    await proxy.stop()
+    context = client.call_args.kwargs["tls"]
+    assert (context.check_hostname, len(context.get_ca_certs())) == (True, 1)

@@ -386,6 +386,8 @@ async def test_readonly_proxy_refuses_all_methods_except_get(tmp_path: Path) -> 
         cases += product(("PUT", "POST", "DELETE", "PATCH", "OPTIONS"), paths)
         for case in cases:
             assert await exchange(port, request(*case, headers=CLOSE)) == [(501, b"")]
+        for header in ("X-Etcd-Proxy: 2e", "Authorization: token", "X-HTTP-Method-Override: GET"):
+            assert await exchange(port, request("PUT", headers=[*CLOSE, header])) == [(501, b"")]
     assert len(member.requests) == 1
 
 

@@ -1,12 +1,14 @@
 """A member that has lost its data gets a new ID, and its vote when it has the data again."""
 
 from dataclasses import replace
+from itertools import product
+from unittest.mock import Mock
 
 import pytest
 
 from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.server.cluster.membership import LearnerNotReady
-from pyetcd.server.commands import COMMAND_VERSION
+from pyetcd.server.commands import COMMAND_VERSION, ReplaceMember
 from pyetcd.server.startup.replacement import (
     ACCEPTED,
     RETRY_SECONDS,
@@ -67,8 +69,11 @@ def test_running_member_is_not_replaced():
     leader, other = cluster.leader, cluster.followers[0]
     cluster.block(leader, leader)  # A real transport does not hear its own member.
     leader.server.transport.active_since = lambda _: None  # One direction of a link is enough.
-    for running in (leader, other):
-        assert ask(leader, running).startswith("refused: member")
+    members = leader.server.cluster.members
+    for running, is_learner, is_reached in product((leader, other), (True, False), (True, False)):
+        old_id = running.process.server_id
+        members[old_id] = members[old_id]._replace(is_learner=is_learner)
+        assert ask(leader, running, is_reached=is_reached).startswith("refused: member")
     cluster.run(1)
     assert NEW_ID not in leader.server.cluster.members
 
@@ -86,12 +91,13 @@ def test_member_with_a_different_token_cannot_replace_another():
     cluster = auto_cluster()
     leader, lost = cluster.leader, cluster.followers[0]
     cluster.kill(lost)
-    config = leader.server.config
+    config, ours = leader.server.config, "ours" * 20
     leader.server.config = replace(
-        config, initial_cluster_token="ours", explicit=frozenset({"initial-cluster-token"})
+        config, initial_cluster_token=ours, explicit=frozenset({"initial-cluster-token"})
     )
-    assert ask(leader, lost).startswith("refused: --initial-cluster-token differs")
-    assert ask(leader, lost, token="ours") == ACCEPTED
+    for token in ("", "etcd-cluster", ours.upper(), ours[:-1], ours + "2"):
+        assert ask(leader, lost, token=token).startswith("refused: --initial-cluster-token differs")
+    assert ask(leader, lost, token=ours) == ACCEPTED
 
 
 def test_failed_replacement_is_retried_after_two_seconds(monkeypatch: pytest.MonkeyPatch):
@@ -235,3 +241,14 @@ def test_voter_or_removed_member_does_not_request_promotion(is_learner: bool, wa
     member.is_learner, member.was_removed = is_learner, was_removed
     request_promotion(member)
     assert member.results == [None]
+
+
+@pytest.mark.parametrize("version", [COMMAND_VERSION - 1, COMMAND_VERSION + 1])
+def test_replacement_carries_the_command_version_of_the_new_member(monkeypatch, version: int):
+    cluster = auto_cluster()
+    server, lost = cluster.leader.server, cluster.followers[0]
+    cluster.kill(lost)
+    monkeypatch.setattr(server.member_changes, "replace", proposed := Mock())
+    old_id = lost.process.server_id
+    server.replacements.answer(ReplaceRequest(old_id, version, True, 0).encode(), NEW_ID)
+    assert proposed.call_args.args[0] == ReplaceMember(NEW_ID, old_id, version)

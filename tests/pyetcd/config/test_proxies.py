@@ -59,8 +59,9 @@ def test_each_tls_flag_changes_only_its_own_setting_for_connections_to_members()
 
 def test_scheme_of_endpoints_follows_the_certificates() -> None:
     assert parse_grpc_proxy(["start", "--endpoints=a:1"]).endpoints == ("http://a:1",)
-    words = ["start", "--endpoints=a:1,http://b:1", "--cacert=ca.pem"]
-    assert parse_grpc_proxy(words).endpoints == ("http://b:1", "https://a:1")
+    for flags in ("--cacert=ca.pem", "--cert=c --key=k", "--insecure-skip-tls-verify"):
+        words = ["start", "--endpoints=a:1,http://b:1", *flags.split()]
+        assert parse_grpc_proxy(words).endpoints == ("http://b:1", "https://a:1")
 
 
 @pytest.mark.parametrize(

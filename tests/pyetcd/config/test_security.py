@@ -225,3 +225,12 @@ def test_each_cipher_suite_keeps_its_key_exchange_and_strength_in_openssl():
     for suite, name in CIPHERS.items():
         words = re.sub("TLS_(RSA_)?|WITH_|CBC_|(?<=AES)_|(?<=1305)_SHA256", "", suite)
         assert name == ("" if re.search("RC4|3DES", suite) else words.replace("_", "-"))
+
+
+def test_backups_use_exactly_the_requested_encryption():
+    for algorithm, key in [("AES256", ""), *product(("aws:kms", "aws:kms:dsse"), ("", "k"))]:
+        flags = [f"--backup-s3-encryption={algorithm}", f"--backup-s3-kms-key={key}"]
+        assert parse(["--backup-dir=s3://bucket", *flags], {}).backups.encryption == (
+            algorithm,
+            key,
+        )

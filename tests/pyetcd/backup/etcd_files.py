@@ -51,6 +51,7 @@ def entries(*requests: Message | bytes, first: int = 1) -> list[tuple[int, bytes
 def write_log(data_dir: Path, records: Iterable[tuple[int, bytes]]) -> Path:
     path = data_dir / "member" / "wal" / f"{0:016x}-{0:016x}.wal"
     path.parent.mkdir(parents=True, exist_ok=True)
+    path.unlink(missing_ok=True)  # Overwriting a file would make ext4 flush it.
     path.write_bytes(log_file(records))
     return path
 

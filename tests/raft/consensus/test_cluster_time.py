@@ -71,8 +71,8 @@ def test_time_stands_still_until_the_leader_commits_again() -> None:
     leader = make_leader()
     leader.receive(2, AppendResponse(leader.core.log.last_index))
     began = leader.core.cluster_time()
-    leader.do(lambda core: core.propose(b"x"))
     for _ in range(50):
+        leader.do(lambda core: core.propose(b"x"))  # Its own write is no progress.
         leader.tick()
         leader.receive(2, HeartbeatResponse(0))
     (answer,) = leader.receive(2, ReadIndex(7))

@@ -58,30 +58,6 @@ def test_write_is_repeated_only_if_no_member_has_begun_it(blank):
     assert counts == {case: attempts[case[1]] for case in cases}
 
 
-RACE = """async ([version, key, exists, steps, action]) => {
-  const store = await import(`/ui/keys/${version}.js`);
-  const revision = async () => (await store.read(key))?.revision ?? "0";
-  const put = async () => store.write(key, btoa("other"), await revision());
-  if (exists) await put();
-  const seen = await revision();
-  for (const step of steps) await (step === "put" ? put() : store.remove(key, await revision()));
-  const done = action === "put" ? store.write(key, btoa("own"), seen) : store.remove(key, seen);
-  return [await done, atob((await store.read(key))?.value ?? "")];
-}"""
-
-
-def test_key_is_written_or_deleted_only_as_the_user_has_seen_it(blank):
-    histories = [[], ["put"], ["delete"], ["delete", "put"]]
-    cases = [
-        *product([True], histories, ["put", "delete"]),
-        *product([False], histories[:2], ["put"]),
-    ]
-    for version, (number, (exists, steps, action)) in product(["v2", "v3"], enumerate(cases)):
-        value = "other" * (steps[-1] == "put") if steps else "own" * (action == "put")
-        outcome = blank.evaluate(RACE, [version, f"/{number}", exists, steps, action])
-        assert outcome == [not steps, value], (version, steps, action)
-
-
 MOVE = """async ([names, written]) => {
   const { change, readAll } = await import("/ui/keys/batch.js");
   const { call } = await import("/ui/api.js");

@@ -1,15 +1,14 @@
 """Which differences between two verdicts count as a change for the worse."""
 
 import re
-from pathlib import Path
 
 import pytest
 
-from pyetcd import monitoring
 from pyetcd.deployment.apply.health import Health, Issue, find_regressions
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report
 from pyetcd.monitoring.verdict import judge
+from scripts.harness.releases import ROOT
 
 NEARLY_FULL = Issue("warning", "quota", "The data uses 85% of the quota, at which writes stop.")
 OVERFULL = Issue("warning", "quota", "The data uses 130% of the quota.", "a")
@@ -53,7 +52,7 @@ def test_only_a_new_or_more_severe_issue_counts(
 
 
 def test_every_documented_check_counts_unless_no_change_is_to_blame_for_it() -> None:
-    table = Path(monitoring.__path__[0], "health.md").read_text().partition("| `check` |")[2]
+    table = (ROOT / "pyetcd/monitoring/health.md").read_text().partition("| `check` |")[2]
     checks = re.findall(r"\w+", " ".join(re.findall(r"^\| (`.*?) \|", table, re.MULTILINE)))
     healthy = Health("", "", 1)
     issues = tuple(issue(check, "a") for check in checks)

@@ -137,7 +137,9 @@ def _is_replaceable(path: str) -> bool:
     if stat.S_ISSOCK(found.st_mode):
         return not _is_served(path)
     # Programs reserve a name with an empty temporary file.
-    return stat.S_ISREG(found.st_mode) and found.st_size == 0
+    if stat.S_ISREG(found.st_mode) and found.st_size == 0:
+        return True
+    raise OSError("the path exists, and is not a socket")
 
 
 def _is_served(path: str) -> bool:

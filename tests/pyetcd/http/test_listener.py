@@ -399,7 +399,9 @@ def test_bind_unix_replaces_an_empty_file_but_no_other(tmp_path: Path) -> None:
     (tmp_path / "data").write_text("kept")
     os.mkfifo(tmp_path / "pipe")
     for name in ("data", "pipe"):
-        with pytest.raises(ListenError, match="address already in use"):
+        with pytest.raises(
+            ListenError, match=f"{name}: bind: the path exists, and is not a socket"
+        ):
             bind(str(tmp_path / name)).close()
     assert (tmp_path / "data").read_text() == "kept"
 

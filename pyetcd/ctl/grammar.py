@@ -295,7 +295,8 @@ def split_arguments(
         elif not equals or _switched_on(option, value):
             flags.append(spelled)
         else:
-            flags = [flag for flag in flags if flag != spelled] + option.secondary_opts
+            opposite = option.opts if is_secondary else option.secondary_opts
+            flags = [flag for flag in flags if flag != spelled] + opposite
             on_false(option)
     return flags, arguments
 

@@ -13,6 +13,7 @@ PARAMS = [
     click.Option(["--ttl"], default="0"),
     click.Option(["--output", "-o"], default=""),
     click.Option(["--recursive"], is_flag=True),
+    click.Option(["--ask/--no-ask"]),
 ]
 
 
@@ -28,6 +29,8 @@ PARAMS = [
         (["k", "--recursive"], ["--recursive"], ["k"]),
         (["-recursive=t", "--recursive=false"], [], []),
         (["--recursive=false", "-recursive=t"], ["--recursive"], []),
+        (["--ask=false"], ["--no-ask"], []),
+        (["--no-ask=false"], ["--ask"], []),
         (["k", "--", "-5", "--ttl"], [], ["k", "-5", "--ttl"]),
         (["-", "k"], [], ["-", "k"]),
         (["-ttl", "1", "-ttl", "2"], ["--ttl=1", "--ttl=2"], []),

@@ -290,8 +290,8 @@ def test_list_for_a_new_key_of_the_ca_lifts_nothing_while_the_old_key_is_used(
     new = x509.AuthorityKeyIdentifier(b"new", None, None)
     options = {"issuer": port.issuer, "critical": False}
     port.change(crl(port.lost, day=6, extension=old, **options))
-    port.restart()
     port.change(crl(day=7, extension=new, **options))
+    port.restart()  # Only the saved revocation still names the old key.
     assert port.rejected() == {"lost"}
     if is_retired:
         Authority(tmp_path).issue("member")

@@ -58,8 +58,9 @@ class Runner:
         self._find_functions()
         with _forked(self._record) as output:
             self._durations, self._tests_of_line = pickle.load(output)
-        if failing := len(self._tests) - len(self._durations):
-            print(f"{failing} tests fail or are skipped without a mutant, and are left out")
+        for number, test in enumerate(self._tests):
+            if number not in self._durations:
+                print(f"left out, because it fails or is skipped without a mutant: {test.nodeid}")
         for path, mutants in groupby(self._mutants, lambda mutant: mutant.path):
             outcomes: Counter[str] = Counter()
             for mutant in mutants:

@@ -236,3 +236,9 @@ def test_names_that_only_resemble_a_known_one_are_strangers(known):
         assert write(host, members[0], hosts=[known], members=members).status == 421
     for origin in (*members, f"http://{known}:1", f"https://{known}:11", f"https://{known}"):
         assert (write("10.0.0.1:1", origin, members=members).status == 201) == (origin in members)
+
+
+def test_pages_of_every_whitelisted_host_may_write():
+    hosts = ["a.example", "b.example"]
+    for host in hosts:
+        assert write(host, f"http://{host}", hosts=hosts).status == 201

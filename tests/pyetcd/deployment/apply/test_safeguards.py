@@ -804,7 +804,8 @@ def test_certificates_that_a_member_is_not_seen_to_load_are_reverted_without_a_r
     lab.deploy(1)
     lab.init("renew")
     setattr(lab.world.host(1), fault, False)
-    assert lab.fail(f"--timeout 9s {overrides_except()}").events[-1] == "revert none node1"
+    for overrides in ("", overrides_except()):
+        assert lab.fail(f"--timeout 9s {overrides}").events[-1] == "revert none node1"
     setattr(lab.world.host(1), fault, True)
     recovers(lab)
 

@@ -8,6 +8,8 @@ import textwrap
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 import raft
 from raft.messages import Envelope
 from scripts.harness.processes import free_port
@@ -30,6 +32,8 @@ class MemoryDisk:
         self.entries |= {entry.index: entry for entry in write.entries}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_counter_example_from_the_manual_runs(tmp_path: Path) -> None:
     main = manual_code("main")
     assert asyncio.run(main(tmp_path, f"http://127.0.0.1:{free_port()}")) == 5

@@ -265,6 +265,8 @@ def test_interrupted_acquire_does_not_give_up_an_earlier_hold(
     lock.release()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_failed_blocking_release_leaves_a_waiting_acquire_alone(
     blocking: raft.BlockingServer[Any], is_interrupted: bool

@@ -121,6 +121,8 @@ def test_failed_output_is_tried_once_more_at_shutdown(disk: Disk, monkeypatch) -
     assert len(disk.lines) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("fault", ["blocked", "full"])
 def test_bad_output_keeps_admin_records_and_counts_drops(disk: Disk, caplog, fault: str) -> None:
     caplog.set_level("INFO", "pyetcd")

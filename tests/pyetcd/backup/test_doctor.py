@@ -256,6 +256,8 @@ def test_files_that_auto_mode_sets_aside_need_not_be_moved_manually(
     assert str(data_dir / "set-aside") in advice
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_repaired_log_must_be_moved_by_hand(data_dir: Path) -> None:
     """It looks intact, so a member with `auto` would start from it."""
     spoil(data_dir, b"value-2")

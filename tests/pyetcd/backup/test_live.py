@@ -26,6 +26,8 @@ def data_dir(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     "succeeds",
     [lambda path: read(path)[0].index == 2, lambda path: examine(path).is_healthy, digest_of],

@@ -190,6 +190,8 @@ def test_temporary_directory_is_accepted_for_trials_with_a_warning(line: str) ->
     assert warning.startswith(f"{line}: a restart deletes this directory")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_default_of_every_flag_is_accepted() -> None:
     for flag in FLAGS.values():
         if flag.environment and flag.environment not in DEFAULTS:

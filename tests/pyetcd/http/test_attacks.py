@@ -224,6 +224,8 @@ def test_incomplete_requests_are_refused_if_they_use_too_much_memory() -> None:
             assert ask(other, 1, b"body") == b"body"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_shared_headers_are_charged_once_until_their_last_request_ends(server: Server) -> None:
     def used_after(data: bytes) -> int:
         client.send(data + PING)

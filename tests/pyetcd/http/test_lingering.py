@@ -70,6 +70,8 @@ async def settle() -> None:
         await asyncio.sleep(0.005)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "TLS"])
 @pytest.mark.parametrize("is_http2", [False, True], ids=["HTTP/1.1", "HTTP/2"])
 def test_shutdown_delivers_a_response_to_a_client_that_keeps_sending(

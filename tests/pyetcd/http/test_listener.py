@@ -138,6 +138,8 @@ def test_client_can_read_a_rejection_after_pipelined_responses(
     run(main())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_close_terminates_streams_and_waits_for_responses(
     run: Callable[[Awaitable[None]], None],
 ) -> None:
@@ -213,6 +215,8 @@ def test_busy_client_gets_a_response_before_its_connection_closes(
     run(main())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("turns", range(5))
 def test_close_refuses_requests_of_connecting_client(
     run: Callable[[Awaitable[None]], None], turns: int

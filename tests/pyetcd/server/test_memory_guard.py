@@ -127,6 +127,8 @@ def test_quota_grows_by_the_overcounted_size_of_v2_strings(letter, width):
     assert_added_after(put("/a", "plain"), 0)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     ("limit", "flags", "setting"),
     [

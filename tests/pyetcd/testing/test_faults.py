@@ -69,6 +69,8 @@ def test_closed_watch_is_no_leak_although_its_connection_stays_open(etcd: Server
         assert leaks.end_session() == []
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_next_write_is_lost_refused_or_late(etcd: Server) -> None:
     client = etcd.client
     etcd.disturb_next_write("lost")

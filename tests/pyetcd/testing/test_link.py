@@ -75,6 +75,8 @@ def keys(etcd: Server) -> list[str]:
     return [kv.key for kv in etcd.client.get_prefix("").kvs]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     ("worker", "fail"),
     [
@@ -158,6 +160,8 @@ BLOCKS = {
 }
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("block", BLOCKS)
 @pytest.mark.parametrize("fixture", ["etcd", pytest.param("etcd_cluster", marks=pytest.mark.slow)])
 def test_partitioned_holder_learns_of_its_loss_from_advance(
@@ -179,6 +183,8 @@ def test_partitioned_holder_learns_of_its_loss_from_advance(
     assert time.monotonic() - began < AT_ONCE_SECONDS
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.asyncio
 @pytest.mark.parametrize("block", BLOCKS)
 async def test_advance_cancels_the_context_of_a_partitioned_holder(
@@ -227,6 +233,8 @@ def held_up_put(link: ClientLink) -> Iterator[socket.socket]:
         yield connection
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_cut_stalls_requests_until_healed(etcd: Server) -> None:
     link = etcd.link()
     with held_up_put(link) as connection:
@@ -236,6 +244,8 @@ def test_cut_stalls_requests_until_healed(etcd: Server) -> None:
         assert keys(etcd) == ["k"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_reset_heals_links_and_discards_stalled_data(etcd: Server) -> None:
     link = etcd.link()
     with held_up_put(link) as connection:

@@ -93,6 +93,8 @@ def test_invalid_flag_is_rejected() -> None:
         pass
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("end", [Server.stop, Server.kill])
 def test_restarted_server_has_its_keys_and_port(end: Callable[[Server], None]) -> None:
     with Server() as etcd:
@@ -119,6 +121,8 @@ def test_paused_server_responds_after_it_resumes() -> None:
         assert answers == [None]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_paused_server_can_be_killed() -> None:
     with Server() as etcd:
         etcd.client.put("k", "v")
@@ -128,6 +132,8 @@ def test_paused_server_can_be_killed() -> None:
         assert etcd.client.get("k").value == b"v"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_misplaced_call_says_what_to_call_first() -> None:
     etcd = Server()
     with pytest.raises(RuntimeError, match=r"default is not running; call start\(\) first"):
@@ -203,6 +209,8 @@ def test_watch_of_a_namespace_is_found_by_its_prefix(etcd: Server) -> None:
         assert "queues/q/\0" in etcd.watched()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_lock_holders_watch_on_its_own_key_is_neither_listed_nor_reported_as_a_leak(
     etcd: Server,
 ) -> None:

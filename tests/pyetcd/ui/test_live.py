@@ -78,6 +78,8 @@ def test_bug_in_the_web_ui_stops_no_member(etcd_cluster, monkeypatch):
             pass
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_page_sees_reads_and_watches(etcd):
     # The watch comes first, because it reads its keys when it starts.
     with etcd.client.watch("key"), opened(etcd) as events:

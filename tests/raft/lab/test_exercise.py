@@ -336,6 +336,7 @@ QUICK = ("votes twice", "counts half of the votes", "never tries earlier entries
 SLOW = (pytest.mark.slow, pytest.mark.extended)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "name",

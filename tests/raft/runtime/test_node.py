@@ -276,6 +276,8 @@ async def test_snapshot_from_leader_is_restored_and_replaces_the_local_one(tmp_p
         await server.stop()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @in_loop
 async def test_removal_of_old_files_blocks_neither_writes_nor_loop(tmp_path: Path):
     world = await World(tmp_path, max_snapshots=1).start()

@@ -41,6 +41,8 @@ def test_storage_notices_that_a_directory_is_gone(
     disk.close()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.asyncio
 async def test_write_to_deleted_directory_is_not_acknowledged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -27,6 +27,8 @@ from tests.raft.server.server_cluster import Cluster, running
 from tests.support.polling import until
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.asyncio
 async def test_proposals_on_all_servers_return_their_results(tmp_path: Path) -> None:
     async with running(tmp_path, 1, 2, 3) as cluster:
@@ -89,6 +91,7 @@ async def test_proposal_without_quorum_fails(tmp_path: Path) -> None:
         assert cluster.counters[leader].total == 1
 
 
+@pytest.mark.slow
 @pytest.mark.sources_only("replaces a method of a compiled class")
 @pytest.mark.asyncio
 async def test_proposal_without_response_has_unknown_outcome(
@@ -102,6 +105,8 @@ async def test_proposal_without_response_has_unknown_outcome(
             await server.propose(b"2", timeout=0.1)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.asyncio
 @pytest.mark.parametrize(("count", "command"), [(25, b"1"), (3, b"1".zfill(500))])
 async def test_snapshot_is_saved_by_policy_and_restored(
@@ -194,6 +199,8 @@ async def test_proposal_during_restore_of_snapshot_has_unknown_outcome(tmp_path:
             await proposal
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.asyncio
 async def test_data_of_an_earlier_release_opens_without_loss(tmp_path: Path) -> None:
     """Commit 7fceedb has added 1 to 80, 1 as a large command, and 1 after a removal."""

@@ -66,6 +66,8 @@ async def test_wrong_scheme_is_reported_with_the_right_one() -> None:
     assert plain.value.attempts[0].reason == f"{secure} does not speak TLS; use http://"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("failure", ["close", "silent"])
 async def test_read_without_response_is_retried_on_next_endpoint(failure: str) -> None:
     async with (
@@ -78,6 +80,8 @@ async def test_read_without_response_is_retried_on_next_endpoint(failure: str) -
         assert (await client.get("/a")).node.value == "x"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("failure", ["close", "silent"])
 async def test_write_without_response_is_not_retried(failure: str) -> None:
     async with FakeMember() as bad, FakeMember() as good:

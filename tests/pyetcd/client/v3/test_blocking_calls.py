@@ -32,6 +32,8 @@ def test_threads_get_their_own_responses(etcd: Server) -> None:
         assert all(threads.map(work, range(8)))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_pending_call_fails_when_its_client_is_closed(etcd: Server) -> None:
     client = Client(etcd.url)
     client.put("k", "v")
@@ -52,6 +54,8 @@ def test_pending_call_fails_when_its_client_is_closed(etcd: Server) -> None:
     assert errors == ["the client is closed"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_response_to_an_interrupted_call_is_not_returned_to_the_next_one(etcd: Server) -> None:
     with Client(etcd.url) as client:
         client.put("a", "1")
@@ -63,6 +67,8 @@ def test_response_to_an_interrupted_call_is_not_returned_to_the_next_one(etcd: S
         assert client.get_value("b") == b"2"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_write_after_a_restart_uses_a_new_connection(etcd: Server) -> None:
     with Client(etcd.url) as client:
         client.put("k", "1")
@@ -72,6 +78,8 @@ def test_write_after_a_restart_uses_a_new_connection(etcd: Server) -> None:
         assert client.get_value("k") == b"2"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_slow_lookup_of_a_member_does_not_extend_the_timeout(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

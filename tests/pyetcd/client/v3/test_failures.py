@@ -85,6 +85,8 @@ async def test_watch_continues_after_last_complete_message(any_relay: Relay, len
         assert values in ([*range(10)], [*range(5), *range(6, 10)])
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_watch_waits_while_no_member_responds(
     etcd: Server, relay: Relay, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -84,6 +84,8 @@ class Program:
             inside.remove(name)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @losses
 async def test_waiter_that_loses_its_queue_position_never_owns_the_lock(
     client: AsyncClient, lose: Loss
@@ -185,6 +187,8 @@ async def test_leader_that_puts_its_value_without_lease_leaves_no_key(client: As
     assert await client.leader("e") is None
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_lock_is_acquired_after_history_was_compacted(
     etcd: Server, client: AsyncClient
 ) -> None:
@@ -200,6 +204,8 @@ async def test_lock_is_acquired_after_history_was_compacted(
     await waiting.task
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_observer_sees_the_leader_after_compaction(etcd: Server, client: AsyncClient) -> None:
     async with client.campaign("e", "one") as first, client.observe("e") as leaders:
         assert value_of(await anext(leaders)) == b"one"

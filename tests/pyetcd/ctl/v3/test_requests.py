@@ -124,11 +124,15 @@ def sent(etcd, monkeypatch, tmp_path):
     return send
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_command_sends_its_requests(sent):
     for line, requests in REQUESTS.items():
         assert sent(line, "input") == (True, requests), line
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_command_fails_at_whichever_request_is_refused(sent):
     for line, requests in REQUESTS.items():
         for count in range(len(requests)):

@@ -58,6 +58,8 @@ def test_child_program_does_not_consume_the_scripts_stdin(etcd: Server, command:
     assert script(etcd, loop, "a\nb\nc\n") == "a\nb\nc\n"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_watch_exits_if_its_program_cannot_start(
     etcd: Server, tmp_path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -134,6 +136,8 @@ def test_lock_without_a_program_prints_its_key_and_is_held_until_a_signal(
     assert etcd.client.count_prefix("job/") == 0
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_undelete_sees_the_changes_on_both_sides_of_a_compaction(
     etcd: Server, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -149,6 +153,8 @@ def test_undelete_sees_the_changes_on_both_sides_of_a_compaction(
     assert etcd.client.get_value("a") == b"1"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_undelete_restores_the_key_of_an_expired_lease_only_on_request(
     etcd: Server, capsys: pytest.CaptureFixture[str]
 ) -> None:

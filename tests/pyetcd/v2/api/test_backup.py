@@ -85,6 +85,8 @@ def world() -> World:
     return World()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_backup_is_a_snapshot_file(world: World, tmp_path: Path) -> None:
     wire = world.begin()
     world.run()
@@ -101,6 +103,8 @@ def test_backup_is_a_snapshot_file(world: World, tmp_path: Path) -> None:
     assert restored.states[0].store.get("/9", 0).node == world.state.store.get("/9", 0).node
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_backup_has_no_later_writes(world: World, tmp_path: Path) -> None:
     wire = world.begin()
     world.turn()
@@ -142,6 +146,8 @@ def test_disconnect_frees_the_backup_slot(world: World) -> None:
     assert wire.responses("GET")[0].status == 200
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_backup_interrupted_by_stop_is_an_error_for_client(world: World) -> None:
     wire = world.begin()
     for _ in range(3):

@@ -79,6 +79,8 @@ def test_every_outage_closes_the_streams_after_five_election_timeouts(timeout, f
         cluster.run(6 * timeout)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("timeout", [1, 4])
 @pytest.mark.parametrize("fault", [kill_others, SimulatedCluster.isolate])
 def test_pending_renewal_fails_over_after_three_election_timeouts(timeout, fault):
@@ -94,6 +96,8 @@ def test_pending_renewal_fails_over_after_three_election_timeouts(timeout, fault
     assert stream.ended is not None
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_member_that_is_behind_rejects_new_streams_without_waiting_for_an_election():
     cluster = cluster_with_timeout(1)
     client = Client(cluster, cluster.followers[0])

@@ -229,6 +229,8 @@ def test_lease_is_attributed_to_the_user_who_last_granted_or_renewed_it():
     assert holders() == ["alice"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("closing", ["on_end", "on_cancel"])
 def test_closed_stream_is_freed(closing):
     cluster = SimulatedCluster(1)

@@ -117,6 +117,8 @@ def test_delay_ends_when_the_client_disconnects(client):
     assert client.store.renewed_leases == 1
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_permission_that_is_revoked_during_the_delay_stops_only_its_own_renewal():
     world = secured()
     client = world.client

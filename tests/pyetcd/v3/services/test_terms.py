@@ -69,6 +69,8 @@ def test_hash_has_the_current_term_and_the_revision_that_was_hashed(
     assert (header.raft_term, header.revision) == (term, 1)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_streamed_range_ends_with_the_current_term(
     client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -369,6 +369,8 @@ def test_calls_are_counted_once_by_their_result(server: Server, channel: grpc.Ch
     assert counts.sent_bytes == len(RangeResponse(kvs=[KeyValue(b"k")]).encode())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_shutdown_closes_watches_as_unavailable(server: Server, channel: grpc.Channel) -> None:
     requests: queue.Queue[WatchRequest] = queue.Queue()
     requests.put(WatchRequest())
@@ -380,6 +382,8 @@ def test_shutdown_closes_watches_as_unavailable(server: Server, channel: grpc.Ch
     assert error.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_shutdown_fails_waiting_calls(server: Server, channel: grpc.Channel) -> None:
     waiting = callable_of(channel, "KV.Range").future(RangeRequest(b"later"), timeout=20)
     call(channel, "KV.Put", PutRequest(b"k"))

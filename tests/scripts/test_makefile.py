@@ -14,6 +14,11 @@ LOCK = "pyetcd/deployment/constraints.txt"
 pytestmark = pytest.mark.skipif(not shutil.which("make"), reason="make is not installed")
 
 
+@pytest.fixture(autouse=True)
+def without_outer_flags(monkeypatch):
+    monkeypatch.delenv("MAKEFLAGS", raising=False)
+
+
 @pytest.mark.parametrize(("programs", "is_created"), [("python pip", False), ("python", True)])
 def test_environment_is_created_only_if_it_is_incomplete(tmp_path, programs, is_created):
     """Creating it again with another Python would break it."""

@@ -17,7 +17,13 @@ AREAS: Final = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.mutants.safety", description=__doc__)
-    parser.add_argument("--area", action="append", choices=AREAS, help="default: all")
+    parser.add_argument(
+        "--area",
+        action="append",
+        choices=sorted(AREAS),
+        metavar="NAME",
+        help="a table of safety.toml (default: all)",
+    )
     parser.add_argument("--since", metavar="COMMIT", help="only the lines added since this commit")
     parser.add_argument("--seconds", type=float, default=math.inf, help="limit a mutant's tests")
     options = parser.parse_args()

@@ -9,6 +9,7 @@ Ctrl-C ends it. Then its last line is "noticed nothing" if all writes have succe
 have arrived at the watch.
 """
 
+import faulthandler
 import signal
 import sys
 import threading
@@ -59,14 +60,22 @@ def watching(client: Client) -> Iterator[set[str]]:
 
 def main(endpoints: str, directory: str = "") -> None:
     """Write until Ctrl-C, and report what has gone wrong."""
-    interrupted = threading.Event()
-    signal.signal(signal.SIGINT, lambda *_: interrupted.set())
+    # Not an Event, whose `set` deadlocks in a handler that has interrupted its `wait`
+    interrupted = False
+
+    def interrupt(*_: object) -> None:
+        nonlocal interrupted
+        interrupted = True
+        faulthandler.dump_traceback_later(4 * MAX_SECONDS)  # If it hangs, the test shows where.
+
+    signal.signal(signal.SIGINT, interrupt)
     urls = endpoints.split(",")
     problems: list[str] = []
     written: set[str] = set()
     with connect(urls, directory) as client, watching(client) as arrived:
         say("running")
-        while not interrupted.wait(PAUSE_SECONDS):
+        while not interrupted:
+            time.sleep(PAUSE_SECONDS)
             key = f"program/{len(written) + len(problems)}"
             started = time.monotonic()
             try:

@@ -139,7 +139,7 @@ def _is_replaceable(path: str) -> bool:
     # Programs reserve a name with an empty temporary file.
     if stat.S_ISREG(found.st_mode) and found.st_size == 0:
         return True
-    raise OSError("the path exists, and is not a socket")
+    raise OSError("the path exists, and is not a socket; move it, or choose another path")
 
 
 def _is_served(path: str) -> bool:

@@ -128,6 +128,13 @@ def test_times_are_exact_after_an_election_that_takes_a_fraction_of_a_second(ear
             assert revision_at(state, limit) == 1 + sum(second <= limit for second in seconds)
 
 
+def test_new_clock_can_realign_a_write_from_the_first_second_of_cluster_time():
+    state = dated()
+    write(state, 0)
+    state.execute(SetClock(NOON + 3 * SECOND // 2, 1), 3 * SECOND // 4)
+    assert times(state) == [1]
+
+
 def test_times_do_not_decrease_after_a_clock_that_is_slightly_behind():
     state = dated()
     last = write(state, 100 * SECOND)

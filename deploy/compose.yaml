@@ -13,6 +13,7 @@ x-member: &member
     ETCD_INITIAL_CLUSTER_TOKEN: compose-1
     ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
     ETCD_ENABLE_V2: "false"
+    ETCD_AUTO_COMPACTION_BYTES: 64MiB # bounds the history that is over an hour old
     # Applies only when the cluster is first created.
     ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:?set it to a password for the user root}
     # For the health check, and for `podman compose exec etcd0 etcdctl`.

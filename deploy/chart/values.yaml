@@ -50,6 +50,7 @@ backup:
 serviceAccountName: ""
 
 # Other settings from docs/reference/configuration.md, as strings: quote them, or use --set-string.
+# `helm install` also sets ETCD_AUTO_COMPACTION_BYTES to 64MiB for a new cluster.
 env:
   ETCD_ENABLE_V2: "false"
   ETCD_AUDIT_LOG: "true"

@@ -188,6 +188,8 @@ class Config:
     bcrypt_cost: int
     # The root password if this start creates a cluster, or None to create it without authentication
     root_password: RootPassword | None = None
+    # How many bytes of the latest writes the history keeps beyond an hour, or 0 for all that fit
+    recent_history_bytes: int = 0
 
     client_tls: TlsFiles
     peer_tls: TlsFiles
@@ -368,6 +370,7 @@ def config_from(settings: Settings, environ: Mapping[str, str]) -> Config:
         history_bytes=history_bytes,
         history_revisions=history_revisions,
         history_seconds=history_seconds,
+        recent_history_bytes=settings.number("auto-compaction-bytes") if history_bytes else 0,
         watch_progress_seconds=max(
             _seconds_or_default(settings, "watch-progress-notify-interval"), MIN_PROGRESS_SECONDS
         ),

@@ -413,6 +413,9 @@ auto-compaction-mode periodic|revision periodic
 auto-compaction-retention TEXT
     history to retain, as hours, a duration such as 30m, or revisions; 0 keeps all that fits. If
     this is set, the history may exceed the history limit and use the free part of the storage quota
+auto-compaction-bytes NUMBER/bytes 0
+    size in bytes of the most recent writes whose history is kept for longer than an hour; 0 keeps
+    everything up to the history limit. Ignored if --auto-compaction-retention is set
 watch-progress-notify-interval DURATION 10m
     interval between progress notifications, which report the current revision on idle watches
 experimental-watch-progress-notify-interval DURATION 10m

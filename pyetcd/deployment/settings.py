@@ -67,6 +67,7 @@ def shared_variables(machines: list[Machine], token: str, backup_dir: str) -> Va
     """Return the settings that all members of a new cluster have in common."""
     variables = _original_variables(machines, token, backup_dir) | CRL_VARIABLES
     variables["ETCD_AUDIT_LOG"] = "true"
+    variables["ETCD_AUTO_COMPACTION_BYTES"] = "64MiB"
     # A member with a DNS name may be behind NAT, so its source address is unknown.
     if not any(isinstance(machine.host, str) for machine in machines):
         variables[ADDRESS_MATCH] = "true"

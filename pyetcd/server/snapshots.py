@@ -56,6 +56,20 @@ class MemberSnapshots(SnapshotPolicy):
         self._count = count
         self._min_log_bytes = 0 if is_count_given else MIN_LOG_BYTES
         self._is_polling = False
+        self._requested_index = 0
+
+    def request(self) -> None:
+        """Save a snapshot soon, however short the log is."""
+        self._requested_index = self._applier.raft_index
+
+    def replace_if_oversized(self) -> None:
+        """Request a snapshot if a compaction has left far less than the last one holds.
+
+        A quiet member would otherwise load the compacted history at every restart for weeks.
+        """
+        size = sum([state.size + state.history_size for state in self._applier.states])
+        if self._applier.snapshot_bytes > size + max(size, MIN_LOG_BYTES):
+            self.request()
 
     @property
     def is_saving_branch_start(self) -> bool:
@@ -90,7 +104,7 @@ class MemberSnapshots(SnapshotPolicy):
 
     def is_log_long(self) -> bool:
         core = self._node.core
-        if core.snapshot_index < self._applier.branch_index:
+        if core.snapshot_index < max(self._applier.branch_index, self._requested_index):
             return True
         log_bytes = core.unsnapshotted_bytes
         entries = core.applied_index - core.snapshot_index

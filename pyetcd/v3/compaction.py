@@ -8,6 +8,9 @@ Without that flag, the history stays within the lower `history_limit`. Keys that
 last hour are exempt from the lower limit, so that the deletion can be reverted. This is affordable
 because a deletion frees as much of the quota as it adds to the history.
 
+With --auto-compaction-bytes, revisions that are over an hour old also go once that much has been
+written after them; see `recent_writes.py`.
+
 Compacted versions stay in memory while a reader needs them. A backup needs all of them, whereas a
 large response needs only those that it has pinned. If writes are waiting for that memory, the
 readers are asked to release it; see `pyetcd/server/memory/readers.py`.
@@ -26,10 +29,11 @@ from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.commands import AUTOMATIC, Compact
 from pyetcd.v3.machine.state import V3State
+from pyetcd.v3.recent_writes import start_of_recent_writes
 
 log = logging.getLogger(__name__)
 
-# How long deleted keys are protected from compaction: time to notice a mistake and revert it
+# How long revisions are protected from the lower limits: time to notice a mistake and revert it
 PROTECTED_SECONDS: Final = 3600
 # The number of compactions per retention period. Each compaction adds a log entry.
 _STEPS: Final = 100
@@ -52,6 +56,10 @@ class AutoCompaction:
         self._is_reclaiming = False
         self._is_compacting = False
         self._has_failed = False
+        # The hour-old revision for which --auto-compaction-bytes was last applied
+        self._aged_revision = 0
+        # The last compacted revision whose versions this member has freed
+        self._freed_revision = 0
 
     def start(self) -> None:
         """Check the history's size after each change, and its age every few seconds."""
@@ -61,6 +69,10 @@ class AutoCompaction:
     def _check(self) -> None:
         if self._has_failed:
             self._is_compacting = self._has_failed = False
+            self._aged_revision = 0
+        if self._store.compact_revision > self._freed_revision and not self._store.is_discarding:
+            self._freed_revision = self._store.compact_revision
+            self._server.snapshots.replace_if_oversized()
         if not self._server.is_leader:
             return
         revision = self._first_retained()
@@ -70,6 +82,25 @@ class AutoCompaction:
             self._server.propose(Compact(revision), lambda _: None, user=AUTOMATIC)
         elif self._store.history_size > self._limit():
             self._begin_compaction()
+        elif 0 < self._config.recent_history_bytes < self._store.history_size:
+            self._check_aged()
+
+    def _check_aged(self) -> None:
+        revision = self._revision_before(PROTECTED_SECONDS)
+        is_busy = self._is_compacting or self._store.is_discarding
+        if revision > max(self._aged_revision, self._store.compact_revision) and not is_busy:
+            self._is_compacting, self._aged_revision = True, revision
+            self._server.scheduler.add(self._compact_aged())
+
+    def _compact_aged(self) -> Work:
+        """Drop the revisions that precede both the last hour and the most recent writes."""
+        kept = self._config.recent_history_bytes * 3 // 4
+        revision = min(self._aged_revision, (yield from start_of_recent_writes(self._store, kept)))
+        if revision > max(self._store.compact_revision, 0):
+            self._log_compaction(revision, "--auto-compaction-bytes")
+            self._propose(revision)
+        else:
+            self._is_compacting = False
 
     def _first_retained(self) -> int:
         """Return the oldest revision that the retention policy keeps, or 0 to keep everything."""
@@ -212,6 +243,9 @@ class AutoCompaction:
             )
         else:
             self._log_compaction(revision)
+        self._propose(revision)
+
+    def _propose(self, revision: int) -> None:
         done = partial(self._on_compacted, revision)
         self._server.propose(Compact(revision), done, user=AUTOMATIC)
 
@@ -225,12 +259,13 @@ class AutoCompaction:
         # After a failure, wait for the next check, because an alarm can make every attempt fail.
         self._is_compacting = self._has_failed = self._store.compact_revision < revision
 
-    def _log_compaction(self, revision: int) -> None:
+    def _log_compaction(self, revision: int, flag: str = "--auto-compaction-retention") -> None:
         log.info(
-            "compacting the history before revision %d; it has %d MiB, and"
-            " --auto-compaction-retention determines how much is kept",
+            "compacting the history before revision %d; it has %d MiB, and %s determines how much"
+            " is kept",
             revision,
             self._store.history_size >> 20,
+            flag,
         )
 
 

@@ -347,3 +347,17 @@ def test_invalid_value_is_rejected(setting: str, message: str) -> None:
 
 def test_release_name_must_be_usable_in_host_names() -> None:
     assert "cannot be used in host names" in template(release="etcd.prod").stderr
+
+
+@pytest.mark.parametrize(
+    ("flag", "size"),
+    [
+        ("--set=replicas=1", 64 << 20),
+        ("--set=env.ETCD_AUTO_COMPACTION_BYTES=1MiB", 1 << 20),
+        ("--is-upgrade", 0),
+        ("--set=rootPasswordSecret=rendered-again-by-argo", 0),
+    ],
+)
+def test_only_a_new_cluster_bounds_its_old_history(flag: str, size: int) -> None:
+    assert config_of(render(flag)).recent_history_bytes == size
+    assert ("ConfigMap/etcd-defaults" in render(flag)) == bool(size)

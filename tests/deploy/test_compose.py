@@ -51,3 +51,7 @@ def test_member_that_has_lost_its_volume_does_not_bootstrap_again() -> None:
     for service in SERVICES.values():
         assert service["volumes"][0].endswith(":/var/lib/pyetcd")
         assert service["environment"]["ETCD_INITIAL_CLUSTER_STATE"] == "auto"
+
+
+def test_members_bound_their_old_history() -> None:
+    assert {config.recent_history_bytes for config in configs().values()} == {64 << 20}

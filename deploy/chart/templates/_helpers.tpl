@@ -57,3 +57,14 @@ securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
 - {name: ETCDCTL_USER, value: "root:$(ROOT_PASSWORD)"}
 {{- end }}
 {{- end }}
+
+{{/*
+The settings that only a new cluster gets, as JSON. `IsInstall` is also true for a reinstallation,
+which finds its generated password, and for `helm template`, which cannot see the user's own Secret.
+*/}}
+{{- define "pyetcd.defaults" -}}
+{{- $recorded := lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-defaults") }}
+{{- $password := lookup "v1" "Secret" .Release.Namespace (include "pyetcd.rootSecret" .) }}
+{{- $isNew := and .Release.IsInstall (eq (empty $password) (empty .Values.rootPasswordSecret)) }}
+{{- $recorded.data | default (ternary (dict "ETCD_AUTO_COMPACTION_BYTES" "64MiB") dict $isNew) | toJson }}
+{{- end }}

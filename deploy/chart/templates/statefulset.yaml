@@ -43,6 +43,7 @@
   {{- $_ := set $settings "ETCD_BACKUP_DIR" (replace "$" "$$" .) }}
 {{- end }}
 {{- $reserved := concat (keys $settings) (list "POD" "ETCD_BACKUP_DIR" "ETCD_CONFIG_FILE" "ETCD_ROOT_PASSWORD" "ETCD_ROOT_PASSWORD_FILE" "ROOT_PASSWORD" "ETCDCTL_USER") }}
+{{- $settings = merge $settings (include "pyetcd.defaults" . | fromJson) }}
 {{- range $variable, $value := .Values.env }}
   {{- if has $variable $reserved }}
     {{- fail (printf "env.%s conflicts with the chart's own settings; remove it, and see values.yaml" $variable) }}

@@ -10,7 +10,7 @@ import sys
 from pyetcd.config import ConfigError, parse
 
 # `pyetcd init` sets these, and they must not prevent a rollback to a release that lacks them.
-_OPTIONAL = ("ETCD_AUDIT_LOG", "ETCD_PEER_REQUIRE_ADDRESS_MATCH")
+_OPTIONAL = ("ETCD_AUDIT_LOG", "ETCD_AUTO_COMPACTION_BYTES", "ETCD_PEER_REQUIRE_ADDRESS_MATCH")
 
 
 def find_problem(variables: dict[str, str]) -> str:

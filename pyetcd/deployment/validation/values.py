@@ -20,6 +20,7 @@ _RANGES: Final = {
     "quota-connection-bytes": ("16MiB", "1TiB"),
     "max-request-bytes": ("8KiB", "60MiB"),
     "audit-log-max-bytes": ("16MiB", "100TiB"),
+    "auto-compaction-bytes": ("1MiB", "512MiB"),
     "max-txn-ops": ("1", "1000000000"),
     "snapshot-count": ("10", "100000000"),
     "max-learners": ("1", "1000"),  # `apply` adds each member as a learner.
@@ -50,6 +51,7 @@ _TINY_BYTES: Final = {
     "quota-backend-bytes": 64 << 10,
     "quota-connection-bytes": 64 << 10,
     "max-request-bytes": 1 << 10,
+    "auto-compaction-bytes": 1 << 10,
 }
 _HOST: Final = r"[\w.*-]+|\[?[0-9a-fA-F]*:[0-9a-fA-F]*:[0-9a-fA-F:.]*\]?"
 _HOSTS: Final = _HOST, "host names or IP addresses, without a scheme or a port"

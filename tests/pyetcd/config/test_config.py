@@ -195,6 +195,7 @@ def test_each_flag_sets_its_field() -> None:
         "is_quota_given": True,
         "is_connection_quota_given": True,
         "history_bytes": 0,
+        "recent_history_bytes": 0,
         "history_revisions": 0,
         "history_seconds": 0,
         "watch_progress_seconds": 3,

@@ -177,7 +177,7 @@ def test_release_accepts_the_settings_of_a_new_cluster_but_no_other_unknown_ones
             text=True,
         )
         assert done.returncode == status, done.stderr
-        assert "ignores ETCD_AUDIT_LOG and ETCD_PEER_REQUIRE_ADDRESS_MATCH" in done.stdout
+        assert "ignores ETCD_AUDIT_LOG and ETCD_AUTO_COMPACTION_BYTES and ETCD_PEER" in done.stdout
 
 
 @company.needs_openssl

@@ -80,6 +80,7 @@ def test_new_cluster_meets_the_cis_benchmark_and_has_an_audit_log() -> None:
     create()
     assert cis.failed_checks(settings("node1")) == []
     assert settings("node1")["ETCD_AUDIT_LOG"] == "true"
+    assert settings("node1")["ETCD_AUTO_COMPACTION_BYTES"] == "64MiB"
 
 
 def test_peer_addresses_are_checked_only_if_all_are_known() -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from pyetcd.base.scheduler import Scheduler
 from pyetcd.config import parse
-from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.server.memory.budget import CHECK_SECONDS, StateBudget
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.machine.commands import AUTOMATIC, Compact
@@ -47,6 +47,7 @@ class Server:
         self.store = self.state.store
         self.seconds = 0
         self.proposals = []
+        self.snapshots = SimpleNamespace(replace_if_oversized=lambda: None)
         self.call_later = loop.call_later
         self.scheduler = Scheduler(loop.call_later, loop.time)
         self.v2_state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
@@ -293,3 +294,80 @@ async def test_long_search_yields_to_a_compaction_by_a_client():
     assert await server.update() == []
     server.write(WRITES)
     assert await server.update() == [server.store.revision]
+
+
+BOUND = "--auto-compaction-bytes=40000"
+YEAR = 365 * 86400
+# Each of these adds 1,000 bytes to the history.
+OVERWRITE = [PutRequest(b"a", bytes(799))]
+SHORT_LIVED_KEY = [PutRequest(b"b", bytes(598)), DeleteRangeRequest(b"b")]
+
+
+async def history_after(server, seconds):
+    """Let time pass, and return the size of the history once it has been compacted."""
+    server.seconds += seconds
+    await server.check()
+    server.finish()
+    await server.update()
+    return server.store.history_size
+
+
+@pytest.mark.parametrize("writes", [OVERWRITE, SHORT_LIVED_KEY])
+@virtual
+async def test_old_history_levels_off_at_its_bound(writes):
+    server, sizes = Server(BOUND), []
+    for _ in range(100):
+        server.write(writes)
+        sizes.append(await history_after(server, 600))
+    assert (min(sizes[50:]), max(sizes)) == (31_000, 40_000)
+
+
+@pytest.mark.parametrize(
+    ("flags", "count"), [(BOUND, 41), ("", 100), (f"{BOUND} --auto-compaction-retention=0", 100)]
+)
+@virtual
+async def test_old_history_stays_if_it_is_small_or_no_bound_applies(flags, count):
+    server = Server(flags)
+    server.write(OVERWRITE * count, pause_seconds=60)
+    assert await history_after(server, YEAR) == (count - 1) * 1000
+
+
+@virtual
+async def test_bound_spares_the_last_hour_of_each_burst():
+    server = Server(BOUND)
+    for _ in range(2):
+        server.write(OVERWRITE * 200, pause_seconds=36)
+        assert 100_000 < await history_after(server, 0) <= 102_000
+        assert await history_after(server, 3600) == 31_000
+
+
+@virtual
+async def test_history_limit_also_applies_to_the_last_hour():
+    server = Server(BOUND, history_bytes=80_000)
+    server.write(OVERWRITE * 200, pause_seconds=1)
+    assert await history_after(server, 0) == 60_000
+
+
+@pytest.mark.parametrize("is_one_request", [True, False])
+@virtual
+async def test_large_deletion_can_be_reverted_until_later_writes_fill_the_bound(is_one_request):
+    server, keys = Server(BOUND), [b"k%d" % number for number in range(300)]
+    server.write([PutRequest(key, bytes(800)) for key in keys])
+    before = server.store.revision
+    deletions = (
+        [DeleteRangeRequest(b"k", b"l")] if is_one_request else map(DeleteRangeRequest, keys)
+    )
+    server.write([*deletions, *OVERWRITE * 25], pause_seconds=1)
+    await history_after(server, YEAR)
+    assert server.store.range(RangeRequest(b"k", b"l", revision=before)).count == 300
+    server.write(OVERWRITE * 10, pause_seconds=1)
+    assert await history_after(server, YEAR) == 31_000
+
+
+@virtual
+async def test_failed_compaction_of_old_history_is_repeated():
+    server = Server(BOUND)
+    server.write(OVERWRITE * 100, pause_seconds=60)
+    first = await server.check()
+    server.finish(is_applied=False)
+    assert await server.check() == first != []

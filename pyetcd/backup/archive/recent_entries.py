@@ -3,6 +3,8 @@
 The Raft log cannot serve this purpose, because a snapshot discards entries whether or not they have
 been shipped. The buffer has a fixed size. If it fills up while the backup storage is failing, the
 oldest entries are dropped, and a new full backup becomes necessary.
+
+Shipped entries only serve to replace a lost file, so a member with little memory keeps few of them.
 """
 
 from collections.abc import Callable
@@ -15,6 +17,8 @@ from pyetcd.v3.machine.state import V3State
 from raft import Entry
 
 MAX_BYTES: Final = 32 << 20
+# The fraction of the memory limit that shipped entries may use
+_SHIPPED_SHARE: Final = 1 / 64
 # The approximate memory overhead of an entry, excluding its data
 _ENTRY_BYTES: Final = 200
 _EVERYTHING: Final = 1 << 60
@@ -58,7 +62,8 @@ class RecentEntries:
         entries += added
         size = sum([len(entry.data) for entry in added]) + count * _ENTRY_BYTES
         if self._bytes > self._max_bytes:
-            self._drop_oldest()
+            # Each deletion shifts the whole list, so drop extra entries to make them less frequent.
+            self._drop(self._entries, self._bytes - self._max_bytes * 31 // 32)
         self._bytes += size
         self.total_bytes += size
         if self.total_bytes >= self._next_call:
@@ -106,10 +111,14 @@ class RecentEntries:
                     plausible = plausible or history
         return plausible
 
-    def _drop_oldest(self) -> None:
-        # Each deletion shifts the whole list, so drop extra entries to make deletions less
-        # frequent.
-        count, size = _count_for(self._entries, self._bytes - self._max_bytes * 31 // 32)
+    def drop_shipped(self, last_index: int) -> None:
+        """Drop entries up to `last_index`, as far as the buffer exceeds its share of the memory."""
+        surplus = self._bytes - int(_SHIPPED_SHARE * self._server.budget.memory_limit)
+        if surplus > 0 and last_index > self.start.index:
+            self._drop(self._entries[: last_index - self.start.index], surplus)
+
+    def _drop(self, oldest: list[Entry], wanted_bytes: int) -> None:
+        count, size = _count_for(oldest, wanted_bytes)
         dropped = self._entries[count - 1]
         self.start = Position(dropped.index, dropped.time)
         del self._entries[:count]

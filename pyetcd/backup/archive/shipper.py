@@ -208,6 +208,10 @@ class Shipper:
                 chain.plan.reach.index,
             )
         self.needs_full_backup = not is_intact
+        # Right after a full backup, its chain may still lack entries, and is not followed yet.
+        if chain is not None and is_intact and not self._is_check_due:
+            reaches = chain.plan.reach, (self._next_chain or chain).plan.reach
+            self._recent.drop_shipped(min(reaches).index)
 
     async def _must_look(self, chain: _Chain, last: Position) -> bool:
         """Return whether this round has to list the location."""

@@ -29,6 +29,7 @@ from pyetcd.protocol.majority import is_majority
 from pyetcd.server.branches.revision_floor import Revisions
 from pyetcd.server.cluster.membership import Member
 from pyetcd.server.startup.identity import BadIdentity, Identity
+from pyetcd.v3.machine.loading import NO_HISTORY, Trimmer
 
 log = logging.getLogger(logger_name(__name__))
 
@@ -59,7 +60,7 @@ def read_log_end(directory: Path) -> LogEnd | None:
             return None
         is_running = found.in_use
         del found  # Free the memory before reading the log again.
-        identity, last, applier, v2, v3 = read_member(storage)
+        identity, last, applier, v2, v3 = read_member(storage, trimmer=Trimmer(NO_HISTORY))
     except (BackupError, raft.RaftError):
         return None
     ancestry = applier.ancestry

@@ -24,11 +24,13 @@ from pyetcd.backup.live import despite_deletions, inspect_live
 from pyetcd.moved import logger_name
 from pyetcd.server.apply import Applier
 from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.commands import commands_in
 from pyetcd.server.consistency_check import Diverged
 from pyetcd.server.startup.data_dir import first_bytes
 from pyetcd.server.startup.identity import BadIdentity, Identity
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.database import read_cluster_id
+from pyetcd.v3.machine.loading import Trimmer
 from pyetcd.v3.machine.state import V3State
 
 log = logging.getLogger(logger_name(__name__))
@@ -78,6 +80,7 @@ def read_with_origin(
     *,
     skip_hash_check: bool = False,
     keeps_history: bool = True,
+    trimmer: Trimmer | None = None,
     progress: Progress = ignore,
 ) -> Source:
     """Read a backup file or data directory written by pyetcd or etcd.
@@ -87,7 +90,7 @@ def read_with_origin(
     data is lost. Raises BackupError or OSError.
     """
     if path.is_dir():
-        return _read_directory(path, progress, keeps_history=keeps_history)
+        return _read_directory(path, progress, trimmer, keeps_history=keeps_history)
     with path.open("rb") as file:
         beginning = file.read(_TAR.stop)
     for magic, command in _COMPRESSED.items():
@@ -106,6 +109,7 @@ def read_with_origin(
                 path,
                 skip_hash_check=skip_hash_check,
                 keeps_history=keeps_history,
+                trimmer=trimmer,
                 progress=progress,
             )
             with open_snapshot_file(path, skip_hash_check=True) as database:
@@ -114,16 +118,25 @@ def read_with_origin(
         raise unreadable(path, error) from None
     try:
         meta, chunks = release_0_1.read_backup(path) or raft.read_snapshot(path)
-        return _load(meta, with_progress(chunks, progress))
+        return _load(meta, with_progress(chunks, progress), trimmer)
     except (raft.CorruptRecord, raft.UnknownFormat, ValueError) as error:
         raise unreadable(path, error) from None
 
 
-def _load(meta: raft.SnapshotMeta, chunks: Iterator[bytes]) -> Source:
-    v2, v3 = V2State(), V3State()
+def _load(meta: raft.SnapshotMeta, chunks: Iterator[bytes], trimmer: Trimmer | None) -> Source:
+    v2, v3 = V2State(), _empty_state(trimmer, [])
     applier = Applier([v2, v3], Membership(0), NoObserver())
     applier.restore(meta, chunks)
     return Source((meta, v2, v3), origin_of(applier, meta.index))
+
+
+def _empty_state(trimmer: Trimmer | None, entries: list[raft.Entry]) -> V3State:
+    """Return a state for a snapshot that `entries` follow."""
+    state = V3State()
+    state.trimmer = trimmer
+    if trimmer is not None:
+        trimmer.begin(commands_in(entries))
+    return state
 
 
 def origin_of(applier: Applier, last_index: int) -> int:
@@ -151,17 +164,21 @@ def unreadable(path: Path, error: Exception) -> BackupError:
     )
 
 
-def _read_directory(path: Path, progress: Progress, *, keeps_history: bool) -> Source:
+def _read_directory(
+    path: Path, progress: Progress, trimmer: Trimmer | None, *, keeps_history: bool
+) -> Source:
     directory = _find_member(path)
     storage = raft.StorageConfig(directory)
     if _has_files(storage.wal_path, "*.wal", _LOG):
-        _, last, applier, v2, v3 = read_member(storage, progress)
+        _, last, applier, v2, v3 = read_member(storage, progress, trimmer)
         meta = raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time)
         return Source((meta, v2, v3), origin_of(applier, last.index))
     if _has_files(storage.snapshot_path, "*.snap", _SNAPSHOT):
-        return despite_deletions(lambda: _read_without_log(storage, progress))
+        return despite_deletions(lambda: _read_without_log(storage, progress, trimmer))
     try:
-        return Source(read_data_dir(directory, progress, keeps_history=keeps_history))
+        return Source(
+            read_data_dir(directory, progress, keeps_history=keeps_history, trimmer=trimmer)
+        )
     except (raft.UnknownFormat, ValueError) as error:
         raise BackupError(f"cannot read {directory}: {error}") from None
 
@@ -194,7 +211,9 @@ def _has_files(directory: Path, pattern: str, beginning: bytes) -> bool:
     )
 
 
-def _read_without_log(storage: raft.StorageConfig, progress: Progress) -> Source:
+def _read_without_log(
+    storage: raft.StorageConfig, progress: Progress, trimmer: Trimmer | None
+) -> Source:
     snapshots = raft.inspect_storage(storage).snapshots
     if not snapshots:
         raise BackupError(f"{storage.directory} has no log, and only damaged snapshots")
@@ -205,13 +224,15 @@ def _read_without_log(storage: raft.StorageConfig, progress: Progress) -> Source
         storage.wal_path,
         meta.index,
     )
-    return _load(meta, with_progress(raft.read_newest_snapshot(storage, meta), progress))
+    return _load(meta, with_progress(raft.read_newest_snapshot(storage, meta), progress), trimmer)
 
 
 # ----------------------------------------------------------------------------------- pyetcd members
 
 
-def read_member(storage: raft.StorageConfig, progress: Progress = ignore) -> MemberData:
+def read_member(
+    storage: raft.StorageConfig, progress: Progress = ignore, trimmer: Trimmer | None = None
+) -> MemberData:
     """Read the data directory of a pyetcd member, which may be running.
 
     If the log is damaged, this logs an error and returns the data before the damage. Raises
@@ -220,11 +241,11 @@ def read_member(storage: raft.StorageConfig, progress: Progress = ignore) -> Mem
 
     def read_files() -> MemberData:
         if old := release_0_1.read_member(storage):
-            return _replay(storage, *old, progress)
+            return _replay(storage, *old, progress, trimmer)
         with _undamaged(storage) as (readable, recovered):
             meta = recovered.snapshot
             chunks = raft.read_newest_snapshot(readable, meta) if meta is not None else iter(())
-            return _replay(storage, recovered, chunks, progress)
+            return _replay(storage, recovered, chunks, progress, trimmer)
 
     try:
         return despite_deletions(read_files)
@@ -237,6 +258,7 @@ def _replay(
     recovered: raft.Recovered,
     chunks: Iterator[bytes],
     progress: Progress,
+    trimmer: Trimmer | None,
 ) -> MemberData:
     """Rebuild a member's state from its snapshot and log. Raises BackupError or ValueError."""
     try:
@@ -246,7 +268,7 @@ def _replay(
     last = recovered.entries[-1] if recovered.entries else recovered.snapshot
     if last is None:
         raise BackupError(f"{storage.directory} has an empty log, so there is nothing to back up")
-    v2, v3 = V2State(), V3State()
+    v2, v3 = V2State(), _empty_state(trimmer, recovered.entries)
     applier = Applier([v2, v3], Membership(identity.cluster_id), NoObserver())
     if recovered.snapshot is not None:
         applier.restore(recovered.snapshot, with_progress(chunks, progress))

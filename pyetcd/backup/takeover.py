@@ -33,6 +33,8 @@ from pyetcd.moved import logger_name
 from pyetcd.server.memory.plan import Plan
 from pyetcd.server.startup.data_dir import ETCD_ORIGINAL, TAKEOVER
 from pyetcd.server.startup.identity import BootstrapError
+from pyetcd.v3.history_limits import limit_for_takeover
+from pyetcd.v3.machine.loading import Trimmer
 from raft import DiskStorage, StorageConfig, lock_storage
 
 log = logging.getLogger(logger_name(__name__))
@@ -105,7 +107,10 @@ class _Takeover:
         config, wal_dir = self._config, self._storage.wal_path
         log.info("converting the data of etcd in %s", config.data_dir)
         hasher = partial(hash_password, rounds=config.bcrypt_cost)
-        data, member_ids = read_etcd_member(self._storage.snapshot_path, wal_dir, hasher=hasher)
+        trimmer = Trimmer(limit_for_takeover(config, self._memory))
+        data, member_ids = read_etcd_member(
+            self._storage.snapshot_path, wal_dir, trimmer=trimmer, hasher=hasher
+        )
         if member_ids != {read_member_id(wal_dir)}:
             raise ValueError(
                 "it belongs to a cluster with other members; remove them with etcdctl member"
@@ -117,6 +122,12 @@ class _Takeover:
             setting = "--quota-backend-bytes" if quota == config.quota_bytes else "the memory limit"
             raise ValueError(
                 f"its {size} bytes of data exceed the storage quota of {quota}; raise {setting}"
+            )
+        if trimmer.revision:
+            log.warning(
+                "the history of etcd exceeds this member's history limit, so the revisions before"
+                " %d are compacted; the current keys are not affected",
+                trimmer.revision,
             )
         return data
 

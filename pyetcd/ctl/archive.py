@@ -34,6 +34,8 @@ from pyetcd.base.parsers.moment import parse_moment, show_moment, show_with_offs
 from pyetcd.base.parsers.urls import UrlsMap
 from pyetcd.ctl.long_work import progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments
+from pyetcd.v3.history_limits import limit_for_move
+from pyetcd.v3.machine.loading import Trimmer
 
 log = logging.getLogger("pyetcd.maintenance")
 
@@ -64,6 +66,8 @@ class Found(NamedTuple):
     file: str = ""
     # Whether the data certainly includes the old cluster's last write; only a move checks this
     is_complete: bool = False
+    # The capacity in MiB for which the history had to be compacted, or 0
+    capacity: int = 0
 
     @property
     def state(self) -> tuple[int, int, int]:
@@ -160,11 +164,16 @@ def local_path(source: Path | S3Url, name: str = "") -> Iterator[Path]:
 
 
 def read_source(
-    sources: Sequence[Path | S3Url], at: str, goal: Goal, is_expected: Callable[[str], bool]
+    sources: Sequence[Path | S3Url],
+    at: str,
+    goal: Goal,
+    is_expected: Callable[[str], bool],
+    capacity: int = 0,
 ) -> Found:
     """Read the data to restore. Raises Failed, BackupError or OSError.
 
-    When repeating another member's restore, `is_expected` recognizes the salt of its data.
+    When repeating another member's restore, `is_expected` recognizes the salt of its data. The
+    history of a file or a data directory is compacted to suit `capacity` MiB, unless that is 0.
     """
     source, *others = sources
     # The first member's restore has already checked a source that `--same-as` repeats, and an
@@ -193,16 +202,26 @@ def read_source(
             return _read_locations(sources, at, goal, is_expected, needs_proof=needs_proof)
     elif source.is_dir() and not _is_one_backup(source):
         reject_parent(open_location(source))
+    trimmer = Trimmer(limit_for_move(capacity)) if capacity else None
     with local_path(source) as path, progress("reading", path) as reading:
         data, cluster_id = read_with_origin(
             path,
             skip_hash_check=goal.skip_hash_check,
             keeps_history=goal.keeps_history,
+            trimmer=trimmer,
             progress=reading,
         )
         salt = with_access_salt(digest_of(path), data[2])
         found = Found([source], data, salt, cluster_id, 0, is_complete=complete is not None)
-        return _with_evidence(source, found)
+    if goal.keeps_history and trimmer is not None and trimmer.revision:
+        log.warning(
+            "the history is too large for the memory of this machine, so the revisions before %d"
+            " are compacted; the current keys are not affected",
+            trimmer.revision,
+        )
+        # Members with different histories must not form one cluster.
+        found = found._replace(salt=f"{salt}/{trimmer.revision}", capacity=capacity)
+    return _with_evidence(source, found)
 
 
 def _with_evidence(source: Path | S3Url, found: Found) -> Found:

@@ -30,20 +30,25 @@ class Outcome(NamedTuple):
     # The evidence from all locations, so that the other machines need only the one that was used
     later_revisions: int
     known_index: int
+    # The capacity in MiB for which a planned move had to compact the history, or 0
+    capacity: int = 0
 
     def __str__(self) -> str:
-        return f"{self.cluster_id:x}-{self.last_index}-{self.later_revisions}-{self.known_index}"
+        text = f"{self.cluster_id:x}-{self.last_index}-{self.later_revisions}-{self.known_index}"
+        return f"{text}-{self.capacity}" if self.capacity else text
 
     @staticmethod
     def parse(text: str) -> "Outcome":
         """Parse the value of `--same-as`. Raises Failed if it is invalid."""
-        found = re.fullmatch("([0-9a-f]{1,16})" + 3 * "-([0-9]{1,18})", text)
+        found = re.fullmatch(
+            "([0-9a-f]{1,16})" + 3 * "-([0-9]{1,18})" + "(?:-([0-9]{1,18}))?", text
+        )
         if found is None:
             raise bad_arguments(
                 f'invalid argument "{text}" for --same-as',
                 "copy the command that the first member's restore printed",
             )
-        return Outcome(int(found[1], 16), *map(int, found.groups()[1:]))
+        return Outcome(int(found[1], 16), *map(int, found.groups("0")[1:]))
 
     def require(self, expected: "Outcome") -> None:
         """Raise Failed unless this restore gives the cluster that the first one created."""

@@ -107,12 +107,14 @@ def restore(
     from pyetcd.backup.backup import check_targets, create_members, new_identities, skip_past
     from pyetcd.backup.errors import BackupError
     from pyetcd.ctl.archive import later_revisions, parse_sources, read_source, require_quoted_time
+    from pyetcd.v3.history_limits import capacity_for_move
 
     require_quoted_time(at, args)
     step, option = _read_bump(bump_revision, mark_compacted=mark_compacted)
     sources = parse_sources("restore", args, is_move=not step)
     expected = Outcome.parse(same_as) if same_as else None
     last_index = expected.last_index if expected else None
+    capacity = expected.capacity if expected and not step else capacity_for_move()
     goal = Goal(
         start=start.rpartition("/")[2],
         last_index=last_index,
@@ -138,7 +140,7 @@ def restore(
         check_targets(targets, urls_map)
         with Notes() as seen:
             with _reading_for(expected):
-                found = read_source(sources, at, goal, is_expected)
+                found = read_source(sources, at, goal, is_expected, capacity)
             if expected is None:
                 later = later_revisions(found, name, urls_map, initial_cluster_token, step)
                 known = found.known_index
@@ -147,7 +149,9 @@ def restore(
             skipped, salt = skip_past(later, found.salt, step)
             identities = new_identities(urls_map, initial_cluster_token, salt)
             members = [(target, identities[target.name]) for target in targets]
-            outcome = Outcome(members[0][1].cluster_id, found.data[0].index, later, known)
+            outcome = Outcome(
+                members[0][1].cluster_id, found.data[0].index, later, known, found.capacity
+            )
             if expected is not None:
                 outcome.require(expected)
             evidence = (known, found.state[2] + later) if found.listed or later or known else None

@@ -21,6 +21,7 @@ from pyetcd.member import bootstrap
 from pyetcd.member.bootstrap.branch_start import BranchStart
 from pyetcd.member.bootstrap.restored_peers import RestoredPeers
 from pyetcd.member.environment import Environment
+from pyetcd.member.initial_history import InitialHistory
 from pyetcd.member.initial_root import InitialRoot, has_only_initial_root
 from pyetcd.member.known_users import KnownUsers
 from pyetcd.member.listeners import Listeners
@@ -85,6 +86,7 @@ class Components(NamedTuple):
     v2: V2State
     v3: V3State
     v3_api: V3Api
+    history: InitialHistory
     audit: AuditLog
     listeners: Listeners
     backups: "ScheduledBackups | None"
@@ -122,7 +124,7 @@ def assemble(
     hooks = Hooks(
         before_apply=lambda: v3_api.clock.check(),
         before_restore=lambda: v3_api.free_memory(),
-        before_ready=lambda done: branch.finish(lambda: root.unlock(done)),
+        before_ready=lambda done: history.record(lambda: branch.finish(lambda: root.unlock(done))),
         on_leading=lambda: v3_api.clock.begin_term(),
         on_full=lambda: v3_api.quota.on_full(),
         on_removed=lambda: succession.on_removed(leave) if succession else leave(),
@@ -147,6 +149,7 @@ def assemble(
     stack.callback(full_disks.stop)
 
     # What a member finishes before it serves clients
+    history: InitialHistory = InitialHistory(server, v3)
     branch: BranchStart = BranchStart(server, auto_restore(config), get)
     stack.callback(branch.stop)
     restored_peers = RestoredPeers(server, get)
@@ -259,6 +262,7 @@ def assemble(
         v2,
         v3,
         v3_api,
+        history,
         audit,
         listeners,
         backups,

@@ -156,7 +156,7 @@ class RunningMember:
         self.server = self._parts.server
         if recovered.snapshot is not None:
             chunks = disk.read_snapshot(recovered.snapshot)
-            self.server.applier.restore(recovered.snapshot, chunks)
+            self._parts.history.load(recovered.snapshot, chunks, recovered.entries)
             log.info("recovered store from snapshot at index %d", recovered.snapshot.index)
         count = len(recovered.entries)
         size = sum(len(entry.data) for entry in recovered.entries)

@@ -21,14 +21,15 @@ when all members understand it (`Membership.command_version`).
 """
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias, get_args, get_origin
 
 import msgpack
 
 from pyetcd.base.parsers.urls import Urls
 from pyetcd.server.declarations import ANY_ALARM, NOSPACE, CommandRow
-from raft import ADD_LEARNER, ADD_VOTER, REMOVE, Change, ConfigChange
+from raft import ADD_LEARNER, ADD_VOTER, NORMAL, REMOVE, Change, ConfigChange, Entry
 
 
 class Binary(Protocol):
@@ -250,6 +251,12 @@ def encode(request_id: int, command: Command, auth_revision: int = 0, user: str 
     fields = command if isinstance(command, tuple) else (command.encode(),)
     packed: bytes = _pack(head + fields)
     return packed
+
+
+def commands_in(entries: Iterable[Entry]) -> Iterator[Command]:
+    """Yield the commands of the entries, up to an invalid one, which cannot be applied either."""
+    with suppress(BadCommand):
+        yield from (decode(entry.data).command for entry in entries if entry.kind == NORMAL)
 
 
 def decode(data: bytes) -> ProposedCommand:

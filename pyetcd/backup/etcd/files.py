@@ -27,6 +27,7 @@ from pyetcd.protocol.messages import DecodeError, Message
 from pyetcd.protocol.messages.auth_service import AuthUserAddRequest, AuthUserChangePasswordRequest
 from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
 from pyetcd.protocol.messages.storage import (
+    LogEntry,
     LoggedRequest,
     MemberChange,
     RequestHeader,
@@ -47,6 +48,7 @@ from pyetcd.v3.machine.commands import (
     RevokeLease,
 )
 from pyetcd.v3.machine.database import Extra, read_applied, read_auth, read_extra, read_store
+from pyetcd.v3.machine.loading import NO_HISTORY, Trimmer
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.row import Unchecked
@@ -87,6 +89,7 @@ def read_snapshot_file(
     *,
     skip_hash_check: bool = False,
     keeps_history: bool = True,
+    trimmer: Trimmer | None = None,
     progress: Callable[[int], None] = ignore,
 ) -> Data:
     """Read an etcd 3 or pyetcd snapshot.
@@ -104,7 +107,7 @@ def read_snapshot_file(
         )
     with open_snapshot_file(path, skip_hash_check=skip_hash_check, progress=progress) as database:
         extra, v2_chunks = read_extra(database) or (Extra("", FIRST_TIME, 0, {}), None)
-        v2, v3 = V2State(), _read_state(database, extra, keeps_history=keeps_history)
+        v2, v3 = V2State(), _read_state(database, extra, trimmer, keeps_history=keeps_history)
         if v2_chunks is not None:
             finish(v2.restore_in_steps(v2_chunks))()
         return _meta(*read_applied(database), extra.time), v2, v3
@@ -131,7 +134,11 @@ def open_snapshot_file(
 
 
 def read_data_dir(
-    directory: Path, progress: Callable[[int], None] = ignore, *, keeps_history: bool = True
+    directory: Path,
+    progress: Callable[[int], None] = ignore,
+    *,
+    keeps_history: bool = True,
+    trimmer: Trimmer | None = None,
 ) -> Data:
     """Read a stopped member's data directory. Raises ValueError or OSError if it is unusable."""
     log, snapshots = directory / "member" / "wal", directory / "member" / "snap"
@@ -139,7 +146,9 @@ def read_data_dir(
         raise ValueError(
             f"it has no directory {log}; if etcd uses --wal-dir, run ln -s WAL-DIR {log}"
         )
-    return read_etcd_member(snapshots, log, progress, keeps_history=keeps_history)[0]
+    return read_etcd_member(snapshots, log, progress, keeps_history=keeps_history, trimmer=trimmer)[
+        0
+    ]
 
 
 def read_etcd_member(
@@ -148,6 +157,7 @@ def read_etcd_member(
     progress: Callable[[int], None] = ignore,
     *,
     keeps_history: bool = True,
+    trimmer: Trimmer | None = None,
     hasher: Hasher | None = None,
 ) -> tuple[Data, set[int]]:
     """Return a stopped member's data, and its cluster's member IDs. Raises ValueError or OSError.
@@ -158,10 +168,10 @@ def read_etcd_member(
     snapshot = _find_snapshot(snapshots)
     path = snapshots / "db"
     if not path.exists():  # etcd 2
-        return _replay(log, snapshot, None, hasher, keeps_history=keeps_history)
+        return _replay(log, snapshot, None, hasher, trimmer, keeps_history=keeps_history)
     with path.open("rb", _READ_BYTES) as file:
         database = _open_database(file, progress)
-        return _replay(log, snapshot, database, hasher, keeps_history=keeps_history)
+        return _replay(log, snapshot, database, hasher, trimmer, keeps_history=keeps_history)
 
 
 def _replay(
@@ -169,6 +179,7 @@ def _replay(
     snapshot: Snapshot,
     database: Database | None,
     hasher: Hasher | None,
+    trimmer: Trimmer | None,
     *,
     keeps_history: bool,
 ) -> tuple[Data, set[int]]:
@@ -178,7 +189,13 @@ def _replay(
     """
     saved = snapshot.metadata or SnapshotMetadata()
     applied, _ = read_applied(database) if database is not None else (0, 0)
-    entries = read_entries(log, min(saved.index, applied) if database is not None else saved.index)
+
+    def is_needed(entry: LogEntry) -> bool:
+        is_saved = entry.type == _NORMAL and entry.index <= applied
+        return not is_saved or bool(LoggedRequest.decode(entry.data).v2)
+
+    first = min(saved.index, applied) if database is not None else saved.index
+    entries = read_entries(log, first, is_needed)
     v2_replay = V2Replay(snapshot.data, saved.index)
     changes: list[tuple[RequestHeader | None, Message, Command]] = []
     alarms = Alarms(database)
@@ -209,9 +226,12 @@ def _replay(
         finish(v2.restore_in_steps(extra[1]))()
     v3 = V3State()
     if database is not None:
-        # A logged transaction may read an earlier revision.
-        keeps_history = keeps_history or bool(changes)
-        v3 = _read_state(database, Extra("", time, 0, {}), keeps_history=keeps_history)
+        if changes and not keeps_history:
+            # A logged transaction may read an earlier revision.
+            keeps_history, trimmer = True, Trimmer(NO_HISTORY)
+        if trimmer is not None:
+            trimmer.begin(command for _, _, command in changes)
+        v3 = _read_state(database, Extra("", time, 0, {}), trimmer, keeps_history=keeps_history)
     for sender, message, command in changes:
         check_command(command)
         if _is_permitted(sender, message, v3):
@@ -220,10 +240,14 @@ def _replay(
     return (_meta(last.index, last.term, time), v2, v3), v2_replay.member_ids
 
 
-def _read_state(database: Database, extra: Extra, *, keeps_history: bool) -> V3State:
+def _read_state(
+    database: Database, extra: Extra, trimmer: Trimmer | None, *, keeps_history: bool
+) -> V3State:
     state = V3State()
     state.auth.install(read_auth(database))
-    store = read_store(database, extra.time, extra.expirations, keeps_history=keeps_history)
+    store = read_store(
+        database, extra.time, extra.expirations, keeps_history=keeps_history, trimmer=trimmer
+    )
     state.store.install(store)
     return state
 

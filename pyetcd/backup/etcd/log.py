@@ -4,8 +4,9 @@ Each record consists of its length (7 bytes, little-endian), a byte whose low bi
 length, the encoded `LogRecord`, and the padding. Zeros follow the last record in a file.
 """
 
+import mmap
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
@@ -45,8 +46,12 @@ def read_member_id(directory: Path) -> int:
     raise ValueError(f"{directory} has no member ID")
 
 
-def read_entries(directory: Path, index: int) -> list[LogEntry]:
+def read_entries(
+    directory: Path, index: int, is_needed: Callable[[LogEntry], bool] | None = None
+) -> list[LogEntry]:
     """Return the entries after `index`, possibly preceded by some earlier ones.
+
+    To save memory, an entry loses its data if `is_needed` returns False for it.
 
     The result may include entries that no quorum acknowledged, because the log does not record
     which of the last entries are committed. Raises ValueError or OSError if the log is unreadable.
@@ -55,6 +60,8 @@ def read_entries(directory: Path, index: int) -> list[LogEntry]:
     for record in _read_records(_find_files(directory, index)):
         if record.type == _ENTRY:
             entry = LogEntry.decode(record.data)
+            if is_needed is not None and not is_needed(entry):
+                entry.data = b""
             position = entry.index - entries[0].index if entries else 0
             if not 0 <= position <= len(entries):
                 if entry.index > index + 1:
@@ -79,8 +86,7 @@ def _find_files(directory: Path, index: int) -> list[Path]:
 def _read_records(files: list[Path]) -> Iterator[LogRecord]:
     """Yield all records, except a torn one left at the end by a crash."""
     checksum = 0
-    for path in files:
-        data = path.read_bytes()
+    for path, data in _mapped(files):
         start = 0
         while head := int.from_bytes(data[start : start + _HEAD_BYTES], "little"):
             end = start + _HEAD_BYTES + (head & (1 << 56) - 1)
@@ -99,6 +105,17 @@ def _read_records(files: list[Path]) -> Iterator[LogRecord]:
             start = end + (head >> 56 & 7)
 
 
+def _mapped(files: list[Path]) -> Iterator[tuple[Path, mmap.mmap]]:
+    """Yield the files that are not empty. Reading one would take 64 MB of memory."""
+    for path in files:
+        if path.stat().st_size:
+            with (
+                path.open("rb") as file,
+                mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data,
+            ):
+                yield path, data
+
+
 def _decode(data: bytes) -> LogRecord | None:
     try:
         return LogRecord.decode(data)
@@ -106,7 +123,7 @@ def _decode(data: bytes) -> LogRecord | None:
         return None
 
 
-def _has_empty_sector(data: bytes, start: int, end: int) -> bool:
+def _has_empty_sector(data: mmap.mmap, start: int, end: int) -> bool:
     """Return whether a record contains an all-zero sector, which indicates a torn write."""
     end = min(end, len(data))
     first = start - start % _SECTOR_BYTES + _SECTOR_BYTES

@@ -15,11 +15,12 @@
 Numbers in keys are big-endian.
 """
 
+import gc
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from heapq import merge
-from itertools import chain
+from itertools import chain, islice
 from operator import attrgetter
 from struct import Struct
 from typing import Final, NamedTuple
@@ -38,9 +39,11 @@ from pyetcd.protocol.messages.wire import read_text
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.snapshot_head import SNAPSHOT_FORMAT
 from pyetcd.server.tables import Table
+from pyetcd.v3.machine.loading import Trimmer
 from pyetcd.v3.machine.users import Permission, User, V3Auth
 from pyetcd.v3.store import FrozenStore, Store
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS, Lease
+from pyetcd.v3.store.snapshot import Decoder
 from pyetcd.v3.store.version import Version
 from pyetcd.version import STORAGE_VERSION
 from raft import UnknownFormat
@@ -61,6 +64,9 @@ _mod_revision: Final = attrgetter("mod_revision")
 # The number of keys to sort or merge per step (about 1 ms of work)
 _SORTED_KEYS: Final[StepSize] = 2000
 _MERGED_KEYS: Final[StepSize] = 500
+# A collection of the young generations visits all items of all new lists. Running one after this
+# many steps of sorting keeps each of them short.
+_STEPS_PER_COLLECTION: Final = 100
 
 
 class BadDatabase(ValueError):
@@ -100,8 +106,8 @@ class DatabaseFile:
         If `v2` is None, the result is a plain etcd database.
         """
         self._store = store
-        # The key versions at the compacted revision and all later changes, by `mod_revision`
-        self._contents: list[Version] = []
+        # Pages of the versions at the compacted revision and all later changes, by `mod_revision`
+        self._contents: list[list[Version]] = []
         buckets = {
             b"meta": _meta_rows(store, raft_index, term),
             b"members": [(_hex(member.id), member.peer_json()) for member in cluster.in_order()],
@@ -126,7 +132,7 @@ class DatabaseFile:
         # the v2 captures alive, and the v2 store retains deleted nodes as long as a capture exists.
         sources[b"authUsers"] = Table(auth.users, _user_row).frozen().rows
         sources[b"authRoles"] = Table(auth.roles, _role_row).frozen().rows
-        sources[b"key"] = partial(_key_rows, self._contents)
+        sources[b"key"] = partial(_key_rows, iter([self._contents, _consume(self._contents)]))
         sources[b"lease"] = partial(_lease_rows, store)
         if v2 is not None:
             extra = Extra(SNAPSHOT_FORMAT, time, raft_index, store.expirations)
@@ -147,11 +153,14 @@ class DatabaseFile:
 
         The frozen store may then be released, as this object has its own list of the key versions.
         """
-        yield from self._sort()
+        for count, _ in enumerate(self._sort(), start=1):
+            if count % _STEPS_PER_COLLECTION == 0:
+                gc.collect(1)
+            yield
         yield from self._writer.measure()
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the contents of the file. `prepare` must have run to completion."""
+        """Yield the contents of the file, once. `prepare` must have run to completion."""
         return self._writer.chunks()
 
     def _sort(self) -> Iterator[None]:
@@ -165,15 +174,21 @@ class DatabaseFile:
             yield
         parts[-1].sort(key=_mod_revision)
         versions = chain(merge(*parts, key=_mod_revision), self._store.history())
-        for position, version in enumerate(versions):
-            self._contents.append(version)
-            if position % _MERGED_KEYS == 0:
-                yield
+        while page := list(islice(versions, _MERGED_KEYS)):
+            self._contents.append(page)
+            yield
 
 
-def _key_rows(versions: list[Version]) -> Iterator[Row]:
+def _consume(pages: list[list[Version]]) -> Iterator[list[Version]]:
+    """Yield the pages and free each one, because freeing all at once would be a long pause."""
+    pages.reverse()
+    while pages:
+        yield pages.pop()
+
+
+def _key_rows(passes: Iterator[Iterable[list[Version]]]) -> Iterator[Row]:
     revision = change = 0
-    for version in versions:
+    for version in chain.from_iterable(next(passes)):
         change = change + 1 if version.mod_revision == revision else 0
         revision = version.mod_revision
         key = _REVISION.pack(revision, b"_", change)
@@ -334,39 +349,37 @@ def read_store(
     expirations: Mapping[int, int] | None = None,
     *,
     keeps_history: bool = True,
+    trimmer: Trimmer | None = None,
 ) -> Store:
     """Load the keys and leases. Raises ValueError on corrupt data.
 
     Unless `keeps_history` is set, the store is compacted at its last revision, which saves memory.
     A lease without a recorded expiration gets its full TTL, counted from the cluster time `now`.
     """
-    last = read_revision(database)
+    decoder = Decoder()
+    last = decoder.revision = read_revision(database)
     compacted = read_compact_revision(database) if keeps_history else last
-    newest: dict[bytes, Version] = {}
-    history: list[Version] = []
+    decoder.compact_revision = compacted
+    newest, history = decoder.newest, decoder.history
     for version in _read_versions(database):
         if version.mod_revision >= compacted:
-            version.previous = newest.get(version.key)
-            history.append(version)
-        elif version.is_deletion:
-            newest.pop(version.key, None)
+            decoder.add_change(version)
+            if trimmer is not None:
+                trimmer.trim(decoder)
             continue
-        newest[version.key] = version
+        if (replaced := newest.pop(version.key, None)) is not None:
+            decoder.size -= replaced.size
+        if not version.is_deletion:
+            newest[version.key] = version
+            decoder.size += version.size
     if history and history[-1].mod_revision != last:
         raise BadDatabase(f"the history does not end at revision {last}")
-    leases = _read_leases(database, now, expirations or {})
+    decoder.leases = _read_leases(database, now, expirations or {})
     for version in newest.values():
         # etcd lets a key refer to a lease that no longer exists. Treat such a key as having none.
-        if version.lease not in leases:
+        if version.lease not in decoder.leases:
             version.lease = 0
-    store = finish(Store.create_in_steps(last, compacted, leases, newest, history))
-    for version in history:
-        if version.previous is not None and not version.previous.is_deletion:
-            store.history_size += version.previous.size
-        if version.is_deletion:
-            store.history_size += version.size
-            store.deleted_size += version.deleted_size
-    return store
+    return finish(Store.from_decoder(decoder))
 
 
 def _read_leases(database: Database, now: int, expirations: Mapping[int, int]) -> dict[int, Lease]:

@@ -21,6 +21,7 @@ from pyetcd.server.memory.readers import Pin
 from pyetcd.v3.machine import commands
 from pyetcd.v3.machine.alarms import Alarm, check_alarms, decode_alarms, encode_alarms
 from pyetcd.v3.machine.compaction_times import CompactionTimes
+from pyetcd.v3.machine.loading import Trimmer
 from pyetcd.v3.machine.past import Reversion
 from pyetcd.v3.machine.permissions import may_change_lease
 from pyetcd.v3.machine.requests import (
@@ -65,6 +66,8 @@ class V3State:
         self.revision_times = RevisionTimes()
         self.on_members = on_members
         self.commands = _COMMANDS
+        # Limits the history of the next snapshot that is restored
+        self.trimmer: Trimmer | None = None
 
     @property
     def revision(self) -> int:
@@ -211,8 +214,12 @@ class V3State:
             raise BadAuth(f"invalid auth state or revision times: {error}") from error
         auth = V3Auth.decode(value)
         alarms = decode_alarms(next(chunks, b""))
-        store = yield from Store.restore_in_steps(chunks)
-        if deletions is not None:
+        trimmer, self.trimmer = self.trimmer, None
+        store = yield from Store.restore_in_steps(chunks, trimmer.trim if trimmer else None)
+        if trimmer is not None and trimmer.revision:
+            # The saved summary lacks the deletions that were just dropped, so it is not used.
+            times.compact(trimmer.revision)
+        elif deletions is not None:
             store.deletions = deletions
         times.drop_sampled_times(store.compact_revision)
 

@@ -106,12 +106,7 @@ class Decoder:
                     for version in _versions(columns):
                         _require(last <= version.mod_revision, "the history is not in order")
                         last = version.mod_revision
-                        version.previous = self.newest.get(version.key)
-                        self.newest[version.key] = version
-                        self.history.append(version)
-                        self.size += version.size
-                        if version.is_deletion:
-                            self.deleted_size += version.deleted_size
+                        self.add_change(version)
                 case ("end",):
                     last = self.history[-1].mod_revision if self.history else self.revision
                     _require(
@@ -122,6 +117,16 @@ class Decoder:
                     raise CorruptSnapshot("unexpected or malformed record")
             yield
         raise CorruptSnapshot("the v3 store is truncated")
+
+    def add_change(self, version: Version) -> None:
+        previous = version.previous = self.newest.get(version.key)
+        if previous is not None:
+            version.key = previous.key  # All versions share one copy of the key.
+        self.newest[version.key] = version
+        self.history.append(version)
+        self.size += version.size
+        if version.is_deletion:
+            self.deleted_size += version.deleted_size
 
     def _take_leases(self, records: Sequence[object]) -> Iterator[None]:
         for record in records:

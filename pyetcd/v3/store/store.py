@@ -511,10 +511,22 @@ class Store(ReadableStore):
         )
 
     @staticmethod
-    def restore_in_steps(chunks: Iterator[bytes]) -> "Steps[Store]":
-        """Decode the chunks of a capture in steps. Raises CorruptSnapshot if they are invalid."""
+    def restore_in_steps(
+        chunks: Iterator[bytes], trim: Callable[[Decoder], None] | None = None
+    ) -> "Steps[Store]":
+        """Decode the chunks of a capture in steps. Raises CorruptSnapshot if they are invalid.
+
+        After each step, `trim` may compact what has been decoded.
+        """
         decoder = Decoder()
-        yield from decoder.take(chunks)
+        for _ in decoder.take(chunks):
+            if trim is not None:
+                trim(decoder)
+            yield
+        return (yield from Store.from_decoder(decoder))
+
+    @staticmethod
+    def from_decoder(decoder: Decoder) -> "Steps[Store]":
         store = yield from Store.create_in_steps(
             decoder.revision,
             decoder.compact_revision,

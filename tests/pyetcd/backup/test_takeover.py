@@ -4,6 +4,7 @@ import errno
 import fcntl
 import os
 import shutil
+import tracemalloc
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
@@ -23,7 +24,7 @@ from pyetcd.protocol.messages.auth_service import (
     AuthUserAddRequest,
     AuthUserGrantRoleRequest,
 )
-from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
+from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest, RequestOp, TxnRequest
 from pyetcd.protocol.messages.storage import LogEntry, LoggedRequest, LogMetadata, MemberChange
 from pyetcd.server.memory.plan import plan_for
 from pyetcd.server.startup.data_dir import UNFINISHED
@@ -379,3 +380,33 @@ def test_each_step_is_durable_before_the_next_one_begins(
     assert at_commit == []
     assert len(later) == 5 + len(roots(config))
     assert [path for paths in later for path in paths if ".takeover" not in path.parts] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first_read", [0, 50])
+def test_history_is_limited_while_it_is_loaded(tmp_path, caplog, first_read) -> None:
+    """etcd has that history twice, in its database and in its log."""
+    config, store, put = config_of(tmp_path), Store(), PutRequest(b"key", bytes(200_000))
+    for _ in range(200):
+        store.put(put)
+    write_database(config.data_dir, store, raft_index=201)
+    read = RequestOp(request_range=RangeRequest(b"key", revision=first_read))
+    unsaved = TxnRequest(success=[read, RequestOp(request_put=PutRequest(b"logged"))])
+    requests = [*[LoggedRequest(put=put.encode())] * 200, LoggedRequest(txn=unsaved.encode())]
+    added = LogEntry(1, 1, 1, MemberChange(ADD, 7).encode())
+    records = [(METADATA, LogMetadata(7).encode()), (ENTRY, added.encode())]
+    write_log(config.data_dir, records + entries(*requests, first=2))
+    tracemalloc.start()
+    try:
+        take_over(replace(config, history_bytes=2_000_000), MEMORY)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    store = read_member(storage_of(config)).v3.store
+    assert (store.revision, store.key_count) == (202, 2)
+    assert f"the revisions before {store.compact_revision} are compacted" in caplog.text
+    if first_read:
+        assert store.compact_revision == first_read
+    else:
+        assert 192 <= store.compact_revision <= 195
+        assert peak < 25_000_000, "the history has 40 MB"

@@ -51,7 +51,7 @@ def test_only_a_first_move_to_the_latest_state_needs_proof(monkeypatch, tmp_path
             return "invalid"
         if found.data:
             flags = {"skip_hash_check": goal.skip_hash_check, "keeps_history": goal.keeps_history}
-            read.assert_called_with(*found.sources, **flags, progress=ANY)
+            read.assert_called_with(*found.sources, **flags, trimmer=None, progress=ANY)
         return f"{found.sources[0]}{'!' * found.is_complete}"
 
     monkeypatch.chdir(tmp_path)

@@ -1,6 +1,8 @@
 """The state of the v3 API survives the way through a database of etcd."""
 
-from collections.abc import Callable, Iterable
+import gc
+import sys
+from collections.abc import Callable
 from functools import partial
 
 import msgpack
@@ -15,7 +17,6 @@ from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp
 from pyetcd.protocol.messages.rpc import TxnRequest as Txn
 from pyetcd.protocol.messages.storage import StoredLease
-from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.snapshot_head import SNAPSHOT_FORMAT
 from pyetcd.v3.machine.commands import AddRole, AddUser, EnableAuth, GrantPermission, GrantRole
 from pyetcd.v3.machine.database import (
@@ -33,9 +34,9 @@ from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import MAX_TTL
 from pyetcd.v3.store.version import Version
 from tests.pyetcd.server.applied import captured, change_auth
+from tests.pyetcd.v3.machine.databases import CLUSTER, opened, saved
 
 NOW = 10**18
-CLUSTER = Membership(1, {0xA: Member(0xA, "a", ("http://a:1",))}, {0xB})
 
 
 def store_with_history() -> Store:
@@ -51,18 +52,6 @@ def store_with_history() -> Store:
     store.txn(Txn(success=puts))
     store.put(PutRequest(b"key/0001", b"new"))
     return store
-
-
-def opened(chunks: Iterable[bytes]) -> Database:
-    data = b"".join(chunks)
-    return Database(lambda at, size: data[at : at + size], len(data))
-
-
-def saved(store: Store, auth: V3Auth | None = None) -> Database:
-    file = DatabaseFile(store.freeze(), auth or V3Auth(), CLUSTER, raft_index=12, term=3)
-    for _ in file.prepare():
-        pass
-    return opened(file.chunks())
 
 
 def database(**buckets: list[Row]) -> Database:
@@ -302,3 +291,27 @@ def test_any_damage_is_refused_or_leaves_a_valid_store(damage: dict[int, int]) -
         return
     store.check()
     finish(Store.restore_in_steps(store.capture())).check()
+
+
+@pytest.mark.slow
+def test_saving_leaves_no_long_work_to_the_garbage_collector(monkeypatch) -> None:
+    def young_references() -> int:
+        lists = [found for age in (0, 1) for found in gc.get_objects(age) if type(found) is list]
+        return sum(len(found) for found in lists if found and type(found[0]) is Version)
+
+    monkeypatch.setattr("pyetcd.v3.machine.database._STEPS_PER_COLLECTION", 2)
+    store = Store()
+    for number in range(10_000):
+        store.put(PutRequest(b"%d" % (number % 10)))
+    oldest = next(store.history.between(2, 2))
+    references = sys.getrefcount(oldest)
+    gc.collect(1)
+    file = DatabaseFile(store.freeze(), V3Auth(), CLUSTER, raft_index=12, term=3)
+    gc.disable()
+    try:
+        assert max(young_references() for _ in file.prepare()) < 2000
+    finally:
+        gc.enable()
+    for _ in file.chunks():
+        pass
+    assert sys.getrefcount(oldest) == references

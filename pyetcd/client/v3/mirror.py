@@ -2,6 +2,7 @@
 
 from typing import Self
 
+from pyetcd.client.errors import Refused
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.watch_connection import Compacted, WatchConnection
 from pyetcd.client.v3.wire import Event, Key, KeyValue, header_of, kv_from, range_of
@@ -21,8 +22,7 @@ class Mirror:
 
     async def __aenter__(self) -> Self:
         """Read all keys and start watching them. Raises Refused or Unavailable on failure."""
-        self._load(await self._gateway.call(self._request, RangeResponse))
-        await self._watch.open()
+        await self._load()
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -41,7 +41,7 @@ class Mirror:
         try:
             events = (await self._watch.next()).events
         except Compacted:
-            return self._load(await self._gateway.read(self._request, RangeResponse))
+            return await self._gateway.until_answered(self._load)
         for event in events:
             if event.is_deletion:
                 self.kvs.pop(event.kv.key, None)
@@ -49,14 +49,31 @@ class Mirror:
                 self.kvs[event.kv.key] = event.kv
         return events
 
-    def _load(self, response: RangeResponse) -> list[Event]:
-        """Replace the local copy with a range response, and return the differences as events."""
+    async def _load(self) -> list[Event]:
+        """Start a new watch, read all keys, and return the differences as events.
+
+        The watch comes first, so that it breaks if the history is replaced around the read.
+        """
+        watch = WatchConnection(self._gateway, self._key_range)
+        try:
+            try:
+                await watch.open()
+            except Refused:
+                # If the read is refused too, its error is more precise.
+                await self._gateway.call(self._request, RangeResponse)
+                raise
+            response = await self._gateway.call(self._request, RangeResponse)
+        except BaseException:
+            watch.close()
+            raise
+        witness = AllKeys(self._gateway, self._key_range, response)
+        watch.skip_to(header_of(response).revision, witness)
+        self._watch = watch
+        return self._replace(response)
+
+    def _replace(self, response: RangeResponse) -> list[Event]:
         old, revision = self.kvs, header_of(response).revision
         self.kvs = {kv.key: kv for kv in map(kv_from, response.kvs)}
-        witness = AllKeys(self._gateway, self._key_range, response)
-        self._watch = WatchConnection(
-            self._gateway, self._key_range, after=revision, witness=witness
-        )
         deletions = [
             Event(KeyValue(key, mod_revision=revision), is_deletion=True)
             for key in old.keys() - self.kvs.keys()

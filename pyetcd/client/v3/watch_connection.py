@@ -77,7 +77,6 @@ class WatchConnection:
         reconnects: bool = True,
         reconnect_seconds: float | None = None,
         follows_moves: bool = False,
-        witness: Witness | None = None,
     ) -> None:
         """Prepare a watch without connecting. `EventStream` describes most arguments.
 
@@ -96,7 +95,7 @@ class WatchConnection:
         self.cancellation: WatchResponse | None = None
         self._with_previous = bool(with_previous)
         self._watch_id = watch_id
-        self._witness = witness or RecentKeys(gateway, follows_moves=follows_moves)
+        self._witness: Witness = RecentKeys(gateway, follows_moves=follows_moves)
         # Whether a connection was lost, and no later one has been confirmed yet
         self._is_resuming = False
         # The stream that was last confirmed. A slow watch leaves it, and may rejoin it unchecked.
@@ -107,6 +106,8 @@ class WatchConnection:
         # A revision that the store is known to have reached. If a member reports a lower one, the
         # cluster may have lost history.
         self._reached = after
+        # The caller already has the result of all events up to this revision.
+        self._skipped = 0
         # The revision for Compacted, once events have been missed
         self._compacted = 0
         self._stream: Messages[WatchResponse] | None = None
@@ -126,6 +127,16 @@ class WatchConnection:
         except BaseException:
             self.close()
             raise
+
+    def skip_to(self, revision: int, witness: Witness) -> None:
+        """Continue an open watch after a later linearizable read, whose keys `witness` knows."""
+        # etcd's gRPC proxy may omit the cluster ID.
+        if revision < self._reached or self._witness.cluster_id not in (0, witness.cluster_id):
+            self.close()  # The watch may follow another history, which resuming it will check.
+            self._confirmed = None
+        self._witness = witness
+        self._skipped = self._reached = revision
+        self._next_revision = revision + 1
 
     def close(self) -> None:
         """Close the connection. A later `next` opens a new one."""
@@ -214,6 +225,14 @@ class WatchConnection:
         if message.created:
             await self._on_created(header_of(message), stream.shared_stream)
             return None
+        if self._skipped and message.events:
+            message.events = [
+                event
+                for event in message.events
+                if event.kv and event.kv.mod_revision > self._skipped
+            ]
+            if not message.events:
+                return None
         events = [*map(event_from, message.events)]
         for event in message.events:
             self._witness.note(event)

@@ -462,7 +462,8 @@ class Store(ReadableStore):
 
     @property
     def watchers(self) -> list[RangeWatcher]:
-        return [*self._watchers]
+        """All watchers, including those that are catching up."""
+        return [*self._watchers, *self._behind]
 
     def unwatch(self, watcher: RangeWatcher) -> None:
         """Stop notifying a watcher. A later `watch` resumes where it left off."""

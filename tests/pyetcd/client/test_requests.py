@@ -108,7 +108,8 @@ def v3_reads():
     for options in CONSISTENCIES[:2]:
         yield call.scan_prefix("k", **options), rpc.RangeRequest(*PREFIX, 1000, **options)
         yield call.scan_range("k", "z", **options), rpc.RangeRequest(*RANGE, 1000, **options)
-    yield call.mapping("k"), rpc.RangeRequest(*PREFIX)
+    watch = rpc.WatchCreateRequest(*PREFIX, progress_notify=True, watch_id=1)
+    yield call.mapping("k"), rpc.WatchRequest(watch)
     oldest = {"sort_order": rpc.SortOrder.ASCEND, "sort_target": rpc.SortTarget.CREATE}
     yield call.leader("k"), rpc.RangeRequest(b"k/", b"k0", 1, **oldest)
     yield call.lease_grant(9), lease.LeaseGrantRequest(9, 7)

@@ -257,3 +257,35 @@ async def test_mapping_converges_after_faults_and_compactions(seed: int) -> None
                 else:
                     seen[event.kv.key] = event.kv.value
             assert config == seen
+
+
+@pytest.mark.parametrize("is_before_read", [True, False])
+@pytest.mark.parametrize("resets", [True, False])
+@pytest.mark.asyncio
+async def test_mapping_notices_what_happens_around_its_read(
+    etcd: Server, client: AsyncClient, monkeypatch, is_before_read: bool, resets: bool
+) -> None:
+    """After a reset, the new value has the same revision as the old one."""
+
+    def interfere() -> None:
+        if resets:
+            etcd.reset()
+        etcd.client.put("config/port", "new")
+
+    async def read_once(*args):
+        monkeypatch.undo()
+        if is_before_read:
+            interfere()
+        response = await client._gateway.call(*args)
+        if not is_before_read:
+            interfere()
+        return response
+
+    await client.put("config/port", "old")
+    monkeypatch.setattr(client._gateway, "call", read_once)
+    changes = Changes()
+    config = await client.mapping("config/", on_change=changes)
+    await client.put("config/z", "last")
+    await changes.until(lambda: b"last" in [event.kv.value for event in changes.events])
+    assert config == {"config/port": b"new", "config/z": b"last"}
+    assert len(changes.events) == (1 if is_before_read else 2)

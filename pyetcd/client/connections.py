@@ -184,6 +184,11 @@ class Connections:
             self._blocking = previous
             sockets.abort()
 
+    def set_timeout(self, seconds: float) -> None:
+        self._timeout_seconds = seconds
+        if (pool := self._pool) is not None:
+            pool.set_timeout(seconds)
+
     def speaks_grpc(self, endpoint: str) -> bool:
         return self._pool is None or self._pool.grpc.address_of(endpoint) is not None
 

@@ -283,6 +283,12 @@ class Endpoints:
         """Whether the next v3 request goes out as gRPC."""
         return self.transports.get().speaks_grpc(self.preferred)
 
+    def set_timeout(self, seconds: float) -> None:
+        """Change `timeout_seconds` for this process's later requests."""
+        _check_timeout(seconds)
+        self.timeout_seconds = seconds
+        self.transports.get().set_timeout(seconds)
+
     def prefer(self, url: str) -> None:
         """Make the next request start at `url`, if it is one of the endpoints."""
         if url in self._urls:
@@ -449,6 +455,10 @@ def _check_types(
 
         if not isinstance(tls, ssl.SSLContext):
             raise TypeError(f"tls must be the result of tls_context(), not {tls!r}")
+    _check_timeout(timeout_seconds)
+
+
+def _check_timeout(timeout_seconds: float | None) -> None:
     _check_number("timeout_seconds", timeout_seconds)
     if timeout_seconds is not None and timeout_seconds < 0:
         raise ValueError(f"timeout_seconds must not be negative: {timeout_seconds}")

@@ -82,6 +82,9 @@ class Pool(ABC, Generic[S]):
         """Require all later requests to finish within `seconds` from now; 0 means no limit."""
         self._ends_at = time.monotonic() + seconds if seconds else 0.0
 
+    def set_timeout(self, seconds: float) -> None:
+        self._answer_seconds = seconds
+
     def limits(self, request: EndpointRequest, headers: Mapping[str, str]) -> tuple[float, float]:
         """Return how long to wait for progress, and for the first sign of life; 0 means forever."""
         limit = 0 if request.waits else request.timeout_seconds or self._answer_seconds

@@ -74,6 +74,9 @@ class Transport(Protocol):
         possible, where a probe replaces 100 Continue. Raises NoAnswer if there is no response.
         """
 
+    def set_timeout(self, seconds: float) -> None:
+        """Limit each later wait for a server; 0 means no limit."""
+
     def speaks_grpc(self, endpoint: str) -> bool:
         """Return whether v3 requests go to this endpoint as gRPC, as they do until that fails."""
 

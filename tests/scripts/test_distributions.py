@@ -146,19 +146,21 @@ def test_alias_works_alone_and_satisfies_a_requirement_for_python_etcd3(
 ) -> None:
     environment = Environment(tmp_path, wheel_of("etcd3"))
     environment.pip("install", "etcd3==0.12.0")
-    program = "import etcd3, sys; print(etcd3.client(sys.argv[1], ca_cert=sys.argv[2]).get('k'))"
+    program = "import etcd3, grpc, sys\n"
+    program += "print(etcd3.client(sys.argv[1], ca_cert=sys.argv[2]).get('k'))"
     with Server(tls=True) as etcd:
         assert environment.run("python", "-c", program, etcd.url, etcd.ca_file) == "(None, None)\n"
 
 
 def test_alias_contains_the_whole_client(wheel_of: Wheels) -> None:
-    def contents(name: str) -> tuple[set[str], object]:
+    def contents(name: str) -> tuple[set[str], list[str]]:
         with zipfile.ZipFile(wheel_of(name)) as wheel:
             files = {path.partition("/pyetcd/")[2] for path in wheel.namelist()}
         settings = tomllib.loads((ROOT / DIRECTORIES[name] / "pyproject.toml").read_text())
         return files, settings["project"]["dependencies"]
 
-    assert contents("etcd3") == contents("pyetcd-client")
+    files, dependencies = contents("pyetcd-client")
+    assert contents("etcd3") == (files, [*dependencies, "grpcio"])
 
 
 @pytest.mark.parametrize("name", PROGRAMS)

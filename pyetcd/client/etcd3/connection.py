@@ -62,7 +62,7 @@ class Connection:
         hosts = _RESOLVER.sub("", host).split(",") if isinstance(host, str) else host
         scheme = "https" if ca_cert else "http"
         urls = [url_of(scheme, name.strip(), port) for name in hosts if name.strip()]
-        self.timeout = timeout
+        self._default_seconds = _FAILOVER_SECONDS if len(urls) > 1 else 0
         self.reconnect_seconds = reconnect_seconds
         self._logged_failure = ""
         self.uses_secure_channel = any(url.startswith("https:") for url in urls)
@@ -75,8 +75,9 @@ class Connection:
             username=user or "",
             password=password or "",
             tls=tls,
-            timeout_seconds=timeout or (_FAILOVER_SECONDS if len(urls) > 1 else 0),
+            timeout_seconds=timeout or self._default_seconds,
         )
+        self.timeout = timeout
         self._prepare()
         if user:
             with suppress(PreconditionFailedError):  # Authentication is not enabled.
@@ -105,6 +106,8 @@ class Connection:
     @contextmanager
     def _translating_errors(self) -> Iterator[None]:
         started = time.monotonic()
+        # As in python-etcd3, a program may assign `timeout` at any time.
+        self._client._client._endpoints.set_timeout(self.timeout or self._default_seconds)
         try:
             yield
             self._logged_failure = ""

@@ -101,6 +101,9 @@ class Tunnel:
             reason = untrusted(error) or reason_of(error, endpoint)
             raise NoAnswer(Attempt(endpoint, reason)) from None
 
+    def set_timeout(self, seconds: float) -> None:
+        """Do nothing, because each route has a fixed timeout."""
+
     def speaks_grpc(self, endpoint: str) -> bool:
         return False
 

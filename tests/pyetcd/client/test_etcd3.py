@@ -399,3 +399,19 @@ def test_program_forks_and_exits_with_open_watches_and_without_grpc(etcd: Server
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", FORKING_PROGRAM, etcd.url]
     result = subprocess.run(command, capture_output=True, text=True, timeout=60)
     assert (result.stdout.split(), result.stderr) == (["before", "child", "parent", "[]"], "")
+
+
+@pytest.mark.slow
+def test_timeout_can_be_changed_between_calls(etcd: Server) -> None:
+    link = etcd.link()
+    with etcd3.client(link.url) as client:
+        client.put("k", "v")
+        link.cut()
+        client.timeout = 0.2
+        with pytest.raises(exceptions.ConnectionTimeoutError):
+            client.get("k")
+        client.timeout = None
+        healing = threading.Timer(0.8, link.heal)
+        healing.start()
+        assert client.get("k")[0] == b"v"
+        healing.join()

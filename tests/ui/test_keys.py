@@ -485,3 +485,27 @@ def test_banner_warns_of_stale_keys_while_the_member_has_no_quorum(etcd_cluster,
     assert value.is_visible()
     etcd_cluster.heal()
     banner.wait_for(state="detached")
+
+
+@pytest.mark.parametrize("is_folder", [False, True])
+def test_value_written_while_the_dialog_is_open_is_deleted_only_if_the_user_insists(
+    etcd, page, is_folder
+):
+    put(etcd, "app/color", "red")
+    page.goto(f"{etcd.url}/ui/#/keys" + ("" if is_folder else "/app/color"))
+    if is_folder:
+        page.get_by_role("button", name="Show sizes").click()
+        page.get_by_role("button", name="app/").click()
+    page.get_by_role("button", name="Delete", exact=True).click()
+    dialog = page.get_by_role("dialog")
+    dialog.wait_for()
+    put(etcd, "app/color", "green")
+    if not is_folder:
+        page.get_by_text("written 2 times").wait_for()
+    dialog.get_by_role("button", name="Delete").click()
+    dialog.get_by_text("nothing was deleted").wait_for()
+    assert get(etcd, "app/color") == "green"
+    put(etcd, "app/color", "blue")
+    dialog.get_by_role("button", name="Delete anyway").click()
+    dialog.wait_for(state="detached")
+    assert get(etcd, "app/color") is None

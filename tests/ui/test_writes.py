@@ -228,6 +228,18 @@ def test_v2_folder_is_deleted_alone_and_its_undo_overwrites_nothing(script):
     assert found == [["old", True], ["new", False], ["old", True], ["old", True]]
 
 
+def test_v2_folder_is_not_deleted_if_a_key_was_written_since_it_was_counted(script):
+    found = script(
+        """await v2.write("/f/a", btoa("old"), "0");
+        const { revision } = await v2.countFolder("/f/");
+        await v2.write("/f/b", btoa("new"), "0");
+        const refused = await v2.removeFolder("/f/", revision);
+        await v2.removeAnyway("/f/b");
+        return [refused, (await v2.removeFolder("/f/", revision)).count];"""
+    )
+    assert found == [None, 1]
+
+
 def test_clean_merge_has_the_changes_of_both_sides(script):
     results = script("return cases.map((texts) => merge.merge(...texts));", cases=CASES)
     for texts, result in zip(CASES, results, strict=True):

@@ -1,13 +1,16 @@
 // Dialogs, and the buttons that open them.
 
 import { h } from "./dom.js";
-import { attempt, errorLine } from "./errors.js";
+import { ApiError, attempt, errorLine } from "./errors.js";
+
+const DOUBLE_CLICK_MILLISECONDS = 500;
 
 // Shows a form in a dialog and returns the dialog, which closes on success. `submit` receives the FormData and a
 // function for reporting progress. If it throws an ApiError, the dialog shows the error and keeps the input.
 export function ask({ title, content = [], action, isDangerous = false, submit }) {
   const problem = errorLine();
-  const button = h("button", { className: isDangerous ? "danger" : "primary" }, action);
+  const label = typeof action === "function" ? action : () => action;
+  const button = h("button", { className: isDangerous ? "danger" : "primary" }, label());
   const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
   // Keep the dialog open while it is busy, or the user would not see the outcome.
   const setBusy = (isBusy) => (button.disabled = cancel.disabled = isBusy);
@@ -23,7 +26,7 @@ export function ask({ title, content = [], action, isDangerous = false, submit }
       dialog.close();
     });
     setBusy(false);
-    button.textContent = action;
+    button.textContent = label();
   }
 
   const buttons = h("div", { className: "row end" }, cancel, button);
@@ -32,6 +35,27 @@ export function ask({ title, content = [], action, isDangerous = false, submit }
   document.body.append(dialog);
   dialog.showModal();
   return dialog;
+}
+
+// Asks before deleting a key or a folder. `remove(isForced)` returns false if it has deleted nothing, because someone
+// has written there since the dialog was opened. The user can then insist.
+export function confirmDeletion({ name, about, action = "Delete", remove }) {
+  // A caller may read before it asks, so a double click can get here twice.
+  if (document.querySelector("dialog[open]")) return;
+  let isForced = false;
+  ask({
+    title: `${action} ${name}?`,
+    content: [h("p", {}, about)],
+    action: () => (isForced ? `${action} anyway` : action),
+    isDangerous: true,
+    async submit() {
+      if (await remove(isForced)) return;
+      isForced = true;
+      // Otherwise, the second half of a double click would already insist.
+      await new Promise((resolve) => setTimeout(resolve, DOUBLE_CLICK_MILLISECONDS));
+      throw new ApiError(`Someone has changed ${name} in the meantime, so nothing was deleted.`);
+    },
+  });
 }
 
 // An input with its label, and an explanation below.

@@ -1,6 +1,6 @@
 // The overview of a folder: its size, its largest children, and actions on all of its keys.
 
-import { ask, changeButton, choice, dangerButton } from "../dialog.js";
+import { ask, changeButton, choice, confirmDeletion, dangerButton } from "../dialog.js";
 import { h, replace, saveFile } from "../dom.js";
 import { attempt, errorLine } from "../errors.js";
 import { followScan } from "../follow.js";
@@ -63,7 +63,7 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
     const load = importButton({ place: bulk, folder, onChange: afterChange });
     const openCopy = (key) => onOpen({ key, isFolder: true });
     const rename = renameButton({ key: folder, isFolder: true, place: bulk, onChange: afterChange, onOpen: openCopy });
-    const remove = dangerButton("Delete", () => askToDelete(usage.count));
+    const remove = dangerButton("Delete", () => attempt(undoProblem, askToDelete, signal));
     remove.classList.add("writes-all");
     buttons.replaceChildren(
       ...(source.history ? [watch, load] : []),
@@ -87,18 +87,20 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
     return h("div", { className: "row usage" }, open, h("small", {}, size), share);
   }
 
-  function askToDelete(count) {
-    ask({
-      title: `Delete ${toLabel(folder)}?`,
-      content: [h("p", {}, `This deletes ${keys(count)}. You can undo it.${source.history ? "" : ABOUT_HIDDEN}`)],
-      action: "Delete",
-      isDangerous: true,
-      submit: deleteFolder,
+  async function askToDelete() {
+    const { count, revision } = await source.countFolder(folder, signal);
+    confirmDeletion({
+      name: toLabel(folder),
+      about: `This deletes ${keys(count)}. You can undo it.${source.history ? "" : ABOUT_HIDDEN}`,
+      async remove(isForced) {
+        const deleted = await source.removeFolder(folder, isForced ? undefined : revision);
+        if (deleted) offerUndo(deleted);
+        return Boolean(deleted);
+      },
     });
   }
 
-  async function deleteFolder() {
-    const { count, undo } = await source.removeFolder(folder);
+  function offerUndo({ count, undo }) {
     // A new measurement would remove the Undo button.
     measuring.abort();
     onChange();

@@ -1,9 +1,8 @@
 // One key: its value, the editor and its history.
 
 import { decodeBytes } from "../api.js";
-import { ask, changeButton, dangerButton } from "../dialog.js";
+import { changeButton, confirmDeletion, dangerButton } from "../dialog.js";
 import { flash, h, replace, saveFile } from "../dom.js";
-import { ApiError } from "../errors.js";
 import { follow } from "../follow.js";
 import { duration } from "../time.js";
 import { hasDraft, showEditor, whyNotEditable } from "./editor.js";
@@ -88,15 +87,14 @@ export function showKey(root, { source, key, signal, onChange, onRename }) {
   }
 
   function askToDelete() {
-    ask({
-      title: `Delete ${toLabel(key)}?`,
-      content: [h("p", {}, source.history ? ABOUT_DELETION : ABOUT_V2_DELETION)],
-      action: "Delete",
-      isDangerous: true,
-      async submit() {
-        const isDeleted = await source.remove(key, state.entry?.revision ?? "0");
+    const { revision } = state.entry;
+    confirmDeletion({
+      name: toLabel(key),
+      about: source.history ? ABOUT_DELETION : ABOUT_V2_DELETION,
+      async remove(isForced) {
+        const isDeleted = await (isForced ? source.removeAnyway(key) : source.remove(key, revision));
         afterChange();
-        if (!isDeleted) throw new ApiError("Someone has changed this key in the meantime. Review it before deleting it.");
+        return isForced || isDeleted;
       },
     });
   }

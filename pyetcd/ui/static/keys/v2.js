@@ -46,8 +46,10 @@ export async function* entries(folder, { signal } = {}) {
 }
 
 // The v2 API has no history, so the deleted keys are kept in memory for Undo until the user leaves.
-export async function removeFolder(folder) {
-  const nodes = (await childrenOf(folder)).flatMap(([, descendants]) => descendants);
+export async function removeFolder(folder, revision = Infinity) {
+  const nodes = await keysBelow(folder);
+  // The v2 API cannot make this a condition of the deletion itself.
+  if (lastIndexOf(nodes) > revision) return null;
   await send("DELETE", folder, { recursive: true });
   const undo = async () => {
     for (const { key, value, ttl } of nodes) {
@@ -57,6 +59,14 @@ export async function removeFolder(folder) {
   };
   return { count: nodes.length, undo };
 }
+
+export async function countFolder(folder, signal) {
+  const nodes = await keysBelow(folder, signal);
+  return { count: nodes.length, revision: lastIndexOf(nodes) };
+}
+
+const keysBelow = async (folder, signal) => (await childrenOf(folder, signal)).flatMap(([, descendants]) => descendants);
+const lastIndexOf = (nodes) => nodes.reduce((last, node) => Math.max(last, node.modifiedIndex), 0);
 
 // Returns each child of a folder, with all keys that are the child itself or below it.
 async function childrenOf(folder, signal) {
@@ -81,6 +91,8 @@ export async function write(key, value, revision) {
 
 export const remove = async (key, revision) =>
   (await send("DELETE", key, { prevIndex: revision })) !== null;
+
+export const removeAnyway = (key) => send("DELETE", key, {});
 
 // Returns the node from the response, or null if the key does not exist or has changed.
 async function send(method, key, query, signal, form) {

@@ -72,12 +72,23 @@ export async function readFolder(folder, signal) {
 
 // Deletes a folder. Returns the number of deleted keys and an `undo` function, which reports its progress to
 // `onProgress` and returns how many keys it skipped; see `putBack`.
-export async function removeFolder(folder) {
-  const { deleted = "0", header } = await call("/v3/kv/deleterange", prefixRange(folder));
+// With a `revision` from `countFolder`, it instead returns null if a key has been written since then.
+export async function removeFolder(folder, revision) {
+  const range = prefixRange(folder);
+  const isOlder = () => ({ ...range, target: "MOD", result: "LESS", mod_revision: String(BigInt(revision) + 1n) });
+  const request = { compare: revision === undefined ? [] : [isOlder()], success: [{ request_delete_range: range }] };
+  const { succeeded, responses, header } = await call("/v3/kv/txn", request);
+  if (!succeeded) return null;
+  const { deleted = "0" } = responses[0].response_delete_range;
   const undo = (onProgress) => {
     return putBack(entries(folder, { revision: before(header.revision) }), onProgress);
   };
   return { count: Number(deleted), undo };
+}
+
+export async function countFolder(folder, signal) {
+  const { count = "0", header } = await call("/v3/kv/range", { ...prefixRange(folder), count_only: true }, { signal });
+  return { count: Number(count), revision: header.revision };
 }
 
 // Returns the first keys, or the newest deletions, whose name contains `text`. With `values`, their values are
@@ -159,6 +170,8 @@ export function write(key, value, revision, lease) {
 // Deletes a key if its revision still matches, and returns whether it did.
 export const remove = (key, revision) =>
   changeOne(key, revision, { request_delete_range: { key: btoa(key) } });
+
+export const removeAnyway = (key) => call("/v3/kv/deleterange", { key: btoa(key) });
 
 async function changeOne(key, revision, operation) {
   const compare = { key: btoa(key), target: "MOD", result: "EQUAL", mod_revision: revision };

@@ -2,9 +2,9 @@
 
 import { call, decode } from "../api.js";
 import { caller, readCaller } from "../caller.js";
-import { ask, dangerButton } from "../dialog.js";
+import { confirmDeletion, dangerButton } from "../dialog.js";
 import { h, replace } from "../dom.js";
-import { ApiError } from "../errors.js";
+import { ApiError, ignoreApiError } from "../errors.js";
 import { follow } from "../follow.js";
 import { toLabel, toPath } from "../keys/names.js";
 import * as v3 from "../keys/v3.js";
@@ -109,17 +109,18 @@ function drawPlace(place, key, text, ...others) {
 function deleteButton({ action, name, key, about, onChange }) {
   if (!caller.mayWrite(atob(key))) return "";
   const label = `${action} ${toLabel(atob(name))}`;
-  const remove = () =>
-    ask({
-      title: `${label}?`,
-      content: [h("p", {}, about)],
+  async function askToDelete() {
+    const entry = await v3.read(atob(key)).catch(ignoreApiError);
+    confirmDeletion({
+      name: toLabel(atob(name)),
+      about,
       action,
-      isDangerous: true,
-      async submit() {
-        const entry = await v3.read(atob(key));
-        if (entry) await v3.remove(atob(key), entry.revision);
+      async remove(isForced) {
+        const isDeleted = await (isForced ? v3.removeAnyway(atob(key)) : v3.remove(atob(key), entry?.revision ?? "0"));
         onChange();
+        return isForced || isDeleted;
       },
     });
-  return dangerButton(action, remove, { "aria-label": label });
+  }
+  return dangerButton(action, askToDelete, { "aria-label": label });
 }

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pyetcd.base.system.files import Replacement
 from pyetcd.base.system.logs import NOTICE, text_line
 from pyetcd.moved import logger_name
 
@@ -140,10 +141,14 @@ class LogFile:
 
         try:
             if rotation.compress:
-                unfinished = newest.with_name(f"{newest.name}.tmp")
-                with open(newest, "rb") as source, gzip.open(unfinished, "wb") as target:
-                    shutil.copyfileobj(source, target)
-                unfinished.rename(newest.with_name(f"{newest.name}.gz"))
+                with Replacement(newest.with_name(f"{newest.name}.gz")) as compressed:
+                    shutil.copymode(newest, compressed.temporary)
+                    with (
+                        open(newest, "rb") as source,
+                        gzip.GzipFile(newest.name, "wb", fileobj=compressed.file) as target,
+                    ):
+                        shutil.copyfileobj(source, target)
+                    compressed.commit()
                 newest.unlink()
             pattern = re.compile(
                 rf"{re.escape(self._path.stem)}-\d{{4}}-\d\d-\d\dT[\d.-]+"
@@ -159,7 +164,7 @@ class LogFile:
                     path.unlink()
         except OSError as error:
             logging.getLogger(logger_name(__name__)).warning(
-                "cannot remove old log files: %s", error
+                "cannot compress or remove old log files: %s", error
             )
 
 

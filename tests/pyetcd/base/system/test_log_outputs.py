@@ -153,3 +153,22 @@ def test_rotation_deletes_only_its_own_files_beyond_either_limit(
         file.write(["a" * (2 << 20)])
     kept = own[: maxage or None][: maxbackups - 1 if maxbackups else None]
     assert [name for name in own + others if (tmp_path / name).exists()] == kept + others
+
+
+@pytest.mark.parametrize("failing", ["", "flush_file", "flush_directory"])
+def test_rotated_file_is_deleted_only_once_its_compressed_copy_is_durable(
+    tmp_path, monkeypatch, failing
+):
+    def fail(_):
+        raise OSError("the power has failed")
+
+    path = tmp_path / "a.log"
+    path.write_text("old")
+    path.chmod(0o640)
+    with closing(LogFile(path, Rotation(1, compress=True))) as file, monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", threading.Thread.run)
+        if failing:
+            patch.setattr(f"pyetcd.base.system.files.{failing}", fail)
+        file.write(["a" * (1 << 20)])
+    assert [old.read_text() for old in tmp_path.glob("a-*.log")] == ["old"] * bool(failing)
+    assert {old.stat().st_mode & 0o777 for old in tmp_path.glob("a-*")} == {0o640}

@@ -22,6 +22,7 @@ ROOTS = {
     "pyetcd.ctl.utl",
     "pyetcd.deployment.apply.check_backups",
     "pyetcd.deployment.apply.check_settings",
+    "pyetcd.deployment.apply.restorer",
     "pyetcd.embed",
     "pyetcd.errors",
     "pyetcd.base.pyinstaller.hook-pyetcd",

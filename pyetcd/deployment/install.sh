@@ -212,6 +212,23 @@ provide_user() {
 
 works() { "$1/bin/pyetcd" --version >/dev/null 2>&1; }
 
+# require_space DIRECTORY MEGABYTES...: fails unless all these amounts fit at the same time. In the
+# file `reserved`, `pyetcd apply` lists the bytes that a running member needs on each file system.
+require_space() {
+    demands=$(cat "$folder/reserved" 2>/dev/null || true) shortage= worst=0
+    while [ $# != 0 ]; do
+        device=$(stat -f -c %b "$1") # See `measure` in apply/steps.sh.
+        demands=$(printf '%s\n' "$demands" "$device ${2}000000")
+        needed=$(($(echo "$demands" | sed -n "s/^$device /+/p")))
+        lacking=$((needed - $(stat -f -c '%a * %S' "$1")))
+        [ "$2" = 0 ] || [ $lacking -le $worst ] || worst=$lacking shortage=$1
+        shift 2
+    done
+    [ $worst = 0 ] ||
+        fail "this machine lacks $((worst / 1000000 + 1)) MB in $shortage to build pyetcd without" \
+            "taking the space of the member's data and backups; free that much, or enlarge the disk"
+}
+
 # Fails if this machine has neither apt nor dnf, or if they lack a package.
 install_packages() {
     echo "installing $*"
@@ -246,6 +263,7 @@ choose_python() {
 }
 
 # Installs what is missing to create an environment, and to compile pyetcd unless it comes as a wheel.
+# It first checks the space for these tools, for pip's temporary files and for the environment.
 install_tools() {
     version=$("$python" -c 'import sys; print("python%d.%d" % sys.version_info[:2])')
     if command -v apt-get >/dev/null; then
@@ -253,12 +271,15 @@ install_tools() {
     else
         with_pip=$version-pip compiler="gcc $version-devel"
     fi
-    missing=
+    missing= tools_megabytes=0 temporary_megabytes=50
     [ "$pip_wheel" ] || "$python" -I -c 'import ensurepip' 2>/dev/null || missing=$with_pip
     if [ $kind = sources ]; then
         headers=$("$python" -I -c 'import sysconfig; print(sysconfig.get_path("include"))')
-        echo '#include <Python.h>' | gcc -E -I "$headers" - >/dev/null 2>&1 || missing="$missing $compiler"
+        echo '#include <Python.h>' | gcc -E -I "$headers" - >/dev/null 2>&1 ||
+            missing="$missing $compiler" tools_megabytes=400
+        temporary_megabytes=280
     fi
+    require_space /usr $tools_megabytes "${TMPDIR:-/tmp}" $temporary_megabytes $releases 120
     [ -z "$missing" ] || install_packages $missing ||
         fail "cannot install $missing; install the equivalent, or pass a directory of wheels"
 }

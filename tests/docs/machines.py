@@ -70,6 +70,7 @@ class Machines:
         self._directory = directory
         self._hosts = hosts
         self._holders: dict[str, subprocess.Popen[bytes]] = {}
+        self._disk_bytes = 0
         self.programs = directory / "reader"
         place = f"machines={directory}\n"
         _write_programs(self.programs, pipx="", ssh=place + _SSH, scp=place + _SCP)
@@ -98,6 +99,15 @@ class Machines:
         """Start empty machines. Raises PermissionError if this system does not allow that."""
         for host in hosts:
             self._boot(host)
+        if self._disk_bytes:
+            self.resize_disks(self._disk_bytes)
+
+    def resize_disks(self, size_bytes: int) -> None:
+        """Set the size of each machine's only disk, also for the machines that are booted later."""
+        self._disk_bytes = size_bytes
+        for host in self._holders:
+            script = f"mount -o remount,size={size_bytes} $PWD/layers"
+            subprocess.run([self.home(host) / "enter", script], check=True)
 
     def _boot(self, host: str) -> None:
         home = self.home(host)

@@ -1,5 +1,6 @@
 """The rules of install.sh and of the steps of `pyetcd apply`, on a machine without a member."""
 
+import gzip
 import itertools
 import re
 import shutil
@@ -406,20 +407,37 @@ def test_restored_data_replaces_all_earlier_data_and_deletes_none(
     expected = {}
     for place in ("set-aside/1/", "set-aside/2/", ""):
         names = ("snap/a", "wal/a", "wal/b")
-        upload = {f"./a.etcd/member/{name}": place.encode() for name in names}
-        remote.run("place", "a", "/var/data/a", wal_dir, upload=upload)
+        pack({f"member/{name}": place.encode() for name in names}, archive := BytesIO())
+        upload = gzip.compress(archive.getvalue())
+        remote.run("place", "/var/data/a", wal_dir, upload=BytesIO(upload))
         for name in names:
             is_apart = wal_dir and name.startswith("wal")
             path = f"own wal/{place}{name[-1]}" if is_apart else f"a/{place}member/{name}"
-            expected[f"backups/all/{path}"] = place.encode()
+            expected[f"./{path}"] = place.encode()
     with pytest.raises(StepFailed):
-        remote.run("place", "b", "/var/data/a", wal_dir, upload=upload)
+        remote.run("place", "/var/data/a", wal_dir, upload=BytesIO(upload[:-1]))
     assert remote.status("/var/data/a").has_data
     assert installer.run("find /var/data/* ! -user pyetcd -o -perm /077") == ""
-    remote.run("send_backups", "/var/data", "all", download=(download := BytesIO()))
-    with tarfile.open(fileobj=BytesIO(download.getvalue())) as archive:
+    installer.run("tar -c -f all.tar -C /var/data .")
+    with tarfile.open(installer.home / "all.tar") as archive:
         found = {file.name: archive.extractfile(file).read() for file in archive if file.isfile()}
     assert found == expected
+
+
+def test_build_leaves_the_space_that_the_member_needs(
+    installer: Installer, remote: Remote, machines: Machines
+) -> None:
+    machines.resize_disks(600 * 10**6)
+    installer.run("mkdir -p /var/data/inner; cd /var/data; echo 12 | tee a inner/a; echo 1234 > b")
+    data, absent = remote.measure("/var/data", "/var/no such/folder")
+    assert (data.used, data.largest, absent) == (8, 5, data._replace(used=0, largest=0))
+    assert 590 * 10**6 < data.free <= 601 * 10**6
+    installer.install("--prepare first.tar")
+    installer.run(f"echo {data.device} {300 * 10**6} > cluster/a/reserved")
+    assert re.search(r"lacks \d+ MB in /", installer.refusal("--prepare second.tar"))
+    installer.install("--prepare first.tar")  # This needs no build.
+    installer.run(f"echo {data.device} {100 * 10**6} > cluster/a/reserved")
+    installer.install("--prepare second.tar")
 
 
 def test_step_fails_with_the_program_that_it_runs(installer: Installer, remote: Remote) -> None:
@@ -437,7 +455,7 @@ def test_step_fails_with_the_program_that_it_runs(installer: Installer, remote: 
             remote.run(*step.split(), upload={"member/install.sh": b"false"})
     installer.run("cd /usr/local/sbin; echo exit 2 > tar; chmod +x tar")
     with pytest.raises(StepFailed):
-        remote.run("send_backups", folder, "a", download=BytesIO())
+        remote.run("send_files", folder, download=BytesIO())
 
 
 def test_killed_steps_are_completed_even_if_the_unit_was_deleted(
@@ -475,8 +493,7 @@ def test_killed_steps_are_completed_even_if_the_unit_was_deleted(
 def test_upload_that_is_cut_off_between_two_files_is_refused(
     installer: Installer, remote: Remote
 ) -> None:
-    upload = BytesIO()
-    pack({"member/install.sh": b"touch /run/ran"}, upload)
+    upload = {"member/install.sh": b"touch /run/ran"}
     remote.run("uninstall", upload=upload)
     # Uploads include keys, so no step may leave them behind.
     installer.run("rm /run/ran; test ! -e /var/lib/pyetcd-apply")

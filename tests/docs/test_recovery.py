@@ -54,6 +54,14 @@ def test_backups_are_checked_and_copied_and_deleted_keys_are_recovered(
         + shell("test $(pyetcdctl get --print-value-only shop/stock) = 7")
         + shell(HEALTHY)
     )
+    # A copy outlives its source, and drops what has expired there.
+    copy = BACKUPS["Copy the backups off the machines"].replace(" 10.0.0.2 10.0.0.3", "")
+    (expired := tmp_path / "backups/10.0.0.1/expired").touch()
+    (tmp_path / "empty").mkdir()
+    for source in (tmp_path / "empty", tmp_path / "missing", "/var/backups/pyetcd"):
+        assert expired.exists()
+        read(copy.replace("/var/backups/pyetcd", str(source)))
+    assert not expired.exists()
 
 
 @pytest.mark.parametrize("etcd", [shutil.which("etcd") or "", str(ETCD)], ids=["3.4", "3.5"])

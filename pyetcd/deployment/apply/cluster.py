@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 import ssl
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -25,6 +26,7 @@ from pyetcd.deployment.machines import PEER_PORT, Machine
 from pyetcd.protocol.messages.maintenance import StatusRequest, StatusResponse
 
 _Result = TypeVar("_Result")
+_SIZES = re.compile(rb"(?m)^(?:etcd_mvcc_db_total|pyetcd_mvcc_history)_size_in_bytes (\S+)")
 
 
 class Probe(NamedTuple):
@@ -131,6 +133,15 @@ class Cluster:
             with suppress(ClientError, LookupError, ValueError):
                 return self._ask(url, ask)
         return None
+
+    def state_bytes(self, view: View) -> int:
+        """Return the size of the keys and their history, or 0 if no member reports it."""
+        request = EndpointRequest("GET", "/metrics")
+        for probe in (*view.ready, *view.probes):
+            with suppress(ClientError):
+                metrics = self._ask(probe.url, lambda member: member.send(request)).body
+                return int(sum(map(float, _SIZES.findall(metrics))))
+        return 0
 
     def lacks_authentication(self) -> bool:
         """Return whether a member says that authentication is disabled."""

@@ -72,8 +72,7 @@ class Desired(NamedTuple):
     @property
     def backup_location(self) -> str:
         """An absolute path, an S3 URL, or "" if the member saves no backups."""
-        location = self.value(settings.BACKUP_DIR)
-        return location if is_s3(location) else _absolute(location)
+        return backup_location_of(self.variables)
 
     @property
     def program_name(self) -> str:
@@ -155,6 +154,11 @@ def data_dir_of(variables: Variables) -> str:
 
 def wal_dir_of(variables: Variables) -> str:
     return _absolute(settings.value(variables, "ETCD_WAL_DIR"))
+
+
+def backup_location_of(variables: Variables) -> str:
+    location = settings.value(variables, settings.BACKUP_DIR)
+    return location if is_s3(location) else _absolute(location)
 
 
 def _absolute(path: str) -> str:

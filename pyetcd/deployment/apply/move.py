@@ -14,6 +14,7 @@ from pyetcd.deployment import settings
 from pyetcd.deployment.apply.desired import data_dir_of, wal_dir_of
 from pyetcd.deployment.apply.remote import StepFailed
 from pyetcd.deployment.apply.rollout import Rollout
+from pyetcd.deployment.apply.sources import folder_for
 
 
 def fetch_logs(rollout: Rollout, parent: Path) -> list[LogEnd]:
@@ -26,12 +27,12 @@ def fetch_logs(rollout: Rollout, parent: Path) -> list[LogEnd]:
         variables = settings.parse(installed.files["pyetcd.env"], f"{machine.host}:/etc/pyetcd.env")
         member = f"{data_dir_of(variables)}/member"
         folders = {"snap": f"{member}/snap", "wal": wal_dir_of(variables) or f"{member}/wal"}
-        copy = parent / f"{machine.name}@{str(machine.host).replace(':', '.')}"
+        copy = parent / folder_for(machine)
         rollout.say(f"Fetching the data of {machine.name} from {machine.host}")
         for name, folder in folders.items():
             with TemporaryFile() as archive:
-                rollout.remotes[machine].run("send_backups", folder, name, download=archive)
-                _extract(archive, f"backups/{name}", copy / "member" / name)
+                rollout.remotes[machine].run("send_files", folder, download=archive)
+                _extract(archive, ".", copy / "member" / name)
         if (end := read_log_end(copy)) is not None:
             ends.append(end)
     return ends
@@ -49,11 +50,11 @@ def choose_source(ends: list[LogEnd], *, is_resumed: bool) -> Path | None:
     return None if complete is None else complete.directory
 
 
-def require_last_write(ends: list[LogEnd], restored: IO[bytes], name: str, parent: Path) -> None:
-    """Raise StepFailed if a member has later writes than the `restored` data of member `name`."""
+def require_last_write(ends: list[LogEnd], restored: IO[bytes], parent: Path) -> None:
+    """Raise StepFailed if a member has later writes than the `restored` data."""
     copy = parent / "restored"
     for folder in ("snap", "wal"):
-        _extract(restored, f"{name}.etcd/member/{folder}", copy / "member" / folder)
+        _extract(restored, f"member/{folder}", copy / "member" / folder)
     if (moved := read_log_end(copy)) is None:
         raise StepFailed("the restored data directory is unreadable")
     for end in ends:
@@ -72,7 +73,7 @@ def _extract(archive: IO[bytes], folder: str, target: Path) -> None:
     archive.seek(0)
     if not tarfile.is_tarfile(archive):
         return
-    with tarfile.open(fileobj=archive, mode="r:") as entries:
+    with tarfile.open(fileobj=archive, mode="r|*") as entries:
         for entry in entries:
             path = PurePosixPath(entry.name)
             content = entries.extractfile(entry) if entry.isfile() else None

@@ -9,9 +9,9 @@ import subprocess
 import sys
 import tarfile
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future, wait
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from importlib.resources import files
 from io import BytesIO
 from tempfile import TemporaryFile, mkdtemp
@@ -53,9 +53,12 @@ _STEPS: Final = {
     "confirm": ("confirming the changes", 5),
     "revert": ("reverting the changes", 5),
     "uninstall": ("uninstalling pyetcd", 5),
-    "send_backups": ("fetching the backups or data", 120),
+    "measure": ("measuring the free space", 1),
+    "send_files": ("fetching the data", 120),
     "try_restore": ("testing the backup", 120),
     "restore": ("restoring the backup", 120),
+    "send_restored": ("fetching the restored data", 120),
+    "discard": ("deleting the restore's temporary files", 5),
     "set_aside": ("moving the earlier data aside", 5),
     "place": ("installing the restored data", 120),
 }
@@ -120,6 +123,17 @@ class Installed(NamedTuple):
     @property
     def has_edited_settings(self) -> bool:
         return self.files.get("pyetcd.env") != self.files.get("generated.env")
+
+
+class Usage(NamedTuple):
+    """A directory, which need not exist yet. Sizes are in bytes."""
+
+    # Its file system, and the space on it that a member can use
+    device: str
+    free: int
+    # The size of the files directly in it, and of the largest one
+    used: int = 0
+    largest: int = 0
 
 
 class Relay:
@@ -203,14 +217,47 @@ class Remote:
         if self._sessions[0].poll() is not None:
             return None  # The login has been lost.
         if url not in self._relays or self._relays[url].process.poll() is not None:
-            program = files(__package__).joinpath("relay.py").read_text("utf-8")
-            process, outcome, _ = self._open("relay", program)
+            process, outcome, _ = self._open("relay", read_program("relay.py"))
             if not outcome:
                 self._sessions.remove(process)
                 _end(process)
                 return None
             self._relays[url] = Relay(process)
         return self._relays[url]
+
+    @contextmanager
+    def share(self, directory: str) -> Iterator[Callable[[bytes], bytes] | None]:
+        """Provide `share.respond` for a directory, or None if that does not exist."""
+        session, outcome, reason = self._open("share", read_program("share.py"), directory)
+        failure = f"fetching the backups failed on {self.machine.host}"
+
+        def respond(request: bytes) -> bytes:
+            assert session.stdin is not None
+            assert session.stdout is not None
+            with suppress(OSError, ValueError):
+                session.stdin.write(request + b"\n")
+                session.stdin.flush()
+                size = int(session.stdout.readline())
+                if len(response := session.stdout.read(size)) == size:
+                    return response
+            raise StepFailed(f"{failure} (the SSH connection was lost)", self.machine)
+
+        try:
+            if not outcome:
+                raise StepFailed(f"{failure} ({reason or 'found no Python'})", self.machine)
+            yield None if outcome == "missing" else respond
+        finally:
+            self._sessions.remove(session)
+            _end(session)
+
+    def measure(self, *directories: str) -> list[Usage]:
+        reports = self.run("measure", *directories)
+        usages = []
+        for number in range(len(directories)):
+            device, *figures = reports[str(number)].decode().split()
+            blocks, block_bytes, *sizes = map(int, figures)
+            usages.append(Usage(device, blocks * block_bytes, sum(sizes), max(sizes, default=0)))
+        return usages
 
     def reach(self, others: Iterable[Machine]) -> dict[str, str]:
         """Return why this machine cannot connect to each host's peer port, or "" if it can."""
@@ -242,29 +289,33 @@ class Remote:
         *arguments: str,
         upload: Mapping[str, bytes] | IO[bytes] | None = None,
         download: IO[bytes] | None = None,
+        serve: Callable[[bytes], bytes] | None = None,
     ) -> dict[str, bytes]:
         """Run a step, show its output as it arrives, and return its reports by name.
 
-        `upload` is a tar archive, or the files for one. `download` receives the step's archive.
+        `upload` is the step's input, or the files for a tar archive. `download` receives its
+        output. A step without either can make requests, to which `serve` returns the responses.
         """
-        with TemporaryFile() as payload, TemporaryFile() as errors:
-            payload.write(self._script(step, *arguments))
-            if isinstance(upload, Mapping):
-                pack(upload, payload)
-            elif upload is not None:
-                upload.seek(0)
-                shutil.copyfileobj(upload, payload)
-            if upload is not None:
-                pack({"complete": b""}, payload)
-            payload.seek(0)
+        with TemporaryFile() as errors:
             process = subprocess.Popen(
                 self._command(),
-                stdin=payload,
+                stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=errors if download else subprocess.STDOUT,
             )
+            stdin, script = process.stdin, self._script(step, *arguments)
+            assert stdin is not None
+            sending = _in_background(lambda: _send(stdin, script, upload, closes=serve is None))
             reports: dict[str, bytes] = {}
-            login = _in_background(lambda: self._follow(process, download, reports))
+
+            def reply(request: bytes) -> None:
+                if not request:  # There will be no more.
+                    _send(stdin, b"", None, closes=True)
+                elif serve is not None:
+                    response = serve(request)
+                    _send(stdin, b"%d\n" % len(response) + response, None, closes=False)
+
+            login = _in_background(lambda: self._follow(process, download, reports, reply))
             activity, minutes = _STEPS.get(step, ("checking the member", 1))
             seconds = minutes * _MINUTE * max(1, self._timeout_seconds / TIMEOUT_SECONDS)
             try:
@@ -279,8 +330,10 @@ class Remote:
             finally:
                 process.kill()
                 process.wait()
+                # This blocks while a thread still writes to a child of ssh.
+                wait([sending, _in_background(stdin.close)], 1)
             errors.seek(0)
-            self._read(errors, reports)
+            self._read(errors, reports, reply)
         reason = f" ({login.result()})" if login.result() else ""
         if process.returncode:
             culprit = None if "rejected" in reports else self.machine
@@ -302,7 +355,7 @@ class Remote:
             return _await_report(session.stdout)
 
         # The user may have to type a password for the first one.
-        seconds = 2 * _MINUTE if step == "hold" else RESPONSE_SECONDS
+        seconds = RESPONSE_SECONDS if step == "relay" else 2 * _MINUTE
         try:
             return session, *_in_background(begin).result(seconds)
         except TimeoutError:
@@ -314,6 +367,7 @@ class Remote:
         process: subprocess.Popen[bytes],
         download: IO[bytes] | None,
         reports: dict[str, bytes],
+        reply: Callable[[bytes], None],
     ) -> str:
         """Read a step's output until it exits, and return why the login has failed, or ""."""
         assert process.stdout is not None
@@ -321,16 +375,20 @@ class Remote:
             _, login = _await_report(output)
             if download is not None:
                 shutil.copyfileobj(output, download)
-            self._read(output, reports)
+            self._read(output, reports, reply)
         process.wait()
         return login
 
-    def _read(self, output: IO[bytes], reports: dict[str, bytes]) -> None:
+    def _read(
+        self, output: IO[bytes], reports: dict[str, bytes], reply: Callable[[bytes], None]
+    ) -> None:
         """Show a step's messages, and collect its reports."""
         for line in output:
             if report := _REPORT.search(line):
                 with suppress(ValueError):  # The connection was lost, so the step fails anyway.
                     reports[report[1].decode()] = base64.b64decode(report[2])
+                if "request" in reports and line.endswith(b"\n"):
+                    reply(reports.pop("request"))
                 if report[1] == b"waiting":
                     self._say(f"  {self.machine.name}: waiting for a step of an interrupted run")
             elif text := _printable(line):
@@ -345,7 +403,7 @@ class Remote:
         return [*_SSH, *options, str(self.machine.host), _START]
 
     def _script(self, step: str, *arguments: str) -> bytes:
-        script = files(__package__).joinpath("steps.sh").read_text("utf-8")
+        script = read_program("steps.sh")
         text = f"set -- {shlex.join((self._run_id, step, *arguments))}\n{script}"
         return base64.b64encode(text.encode()) + b"\n"
 
@@ -354,6 +412,11 @@ class Remote:
             while not self._is_closed.wait(_HEARTBEAT_SECONDS):
                 connection.write(b"alive\n")
                 connection.flush()
+
+
+def read_program(name: str) -> str:
+    """Return the text of a file in this package that runs on the machines."""
+    return files(__package__).joinpath(name).read_text("utf-8")
 
 
 def pack(contents: Mapping[str, bytes], output: IO[bytes]) -> None:
@@ -367,6 +430,24 @@ def pack(contents: Mapping[str, bytes], output: IO[bytes]) -> None:
 
 def in_folder(folder: str, contents: Mapping[str, bytes]) -> dict[str, bytes]:
     return {f"{folder}/{name}": content for name, content in contents.items()}
+
+
+def _send(
+    stdin: IO[bytes], head: bytes, upload: Mapping[str, bytes] | IO[bytes] | None, *, closes: bool
+) -> None:
+    """Write to a step. Errors are left to the step, which fails if its input is incomplete."""
+    with suppress(OSError, ValueError):
+        try:
+            stdin.write(head)
+            if isinstance(upload, Mapping):
+                pack({**upload, "complete": b""}, stdin)
+            elif upload is not None:
+                upload.seek(0)
+                shutil.copyfileobj(upload, stdin)
+            stdin.flush()
+        finally:
+            if closes:
+                stdin.close()
 
 
 def _in_background(function: Callable[[], _Result]) -> Future[_Result]:

@@ -1,20 +1,26 @@
 """Replaces the data of all members with a backup. Their earlier data is set aside, not deleted."""
 
+import json
 import tarfile
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
-from typing import IO, Final, NamedTuple
+from typing import IO, Final, NamedTuple, TypeAlias
 
 from pyetcd.config.security import IN_MEMORY
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.desired import Desired, is_s3
 from pyetcd.deployment.apply.plan import Step
-from pyetcd.deployment.apply.remote import StepFailed, pack
+from pyetcd.deployment.apply.remote import StepFailed, read_program
 from pyetcd.deployment.apply.rollout import Rollout
+from pyetcd.deployment.apply.sources import open_sources
+from pyetcd.deployment.apply.space import LOG_BYTES, WORK, Space, require_temporary
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.machines import Machine
 
 MOVE: Final = "--bump-revision=0"
+# The temporary files that receive each member's restored data
+_Archives: TypeAlias = dict[Machine, IO[bytes]]
 
 
 class Backup(NamedTuple):
@@ -69,24 +75,20 @@ def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: 
     """Stop all members, restore the backup, and start them. Raises InitError."""
     survey, say = rollout.survey, rollout.say
     rollout.prepare(steps)
-    is_running = any(installed.service.is_running for installed in survey.installed.values())
-    if is_running and not backup.moves_own_data:
-        # A planned move is refused while the old cluster is running.
-        flags = [flag for flag in backup.flags if flag != MOVE]
-        try:
-            _create_data_directories(rollout, backup._replace(flags=flags), None)
-        except (StepFailed, OSError) as error:
-            raise InitError(f"cannot restore: {error}; no member was stopped") from None
-    # Only once the members have stopped do the backups include their last writes.
-    for machine in survey.installed:
-        say(f"Stopping {machine.name}")
-        rollout.remotes[machine].run("stop")
-    with TemporaryFile() as data_directories:
+    with ExitStack() as files:
+        archives: _Archives = {
+            member.machine: files.enter_context(TemporaryFile()) for member in survey.desired
+        }
+        _rehearse(rollout, backup)
+        # Only once the members have stopped do the backups include their last writes.
+        for machine in survey.installed:
+            say(f"Stopping {machine.name}")
+            rollout.remotes[machine].run("stop")
         try:
             if MOVE in backup.flags:
-                _move(rollout, backup, data_directories, is_resumed=folder.state.is_restoring)
+                _move(rollout, backup, archives, is_resumed=folder.state.is_restoring)
             else:
-                _create_data_directories(rollout, backup, data_directories)
+                _create_data_directories(rollout, backup, archives)
         except (InitError, OSError, tarfile.TarError) as error:
             for machine, installed in survey.installed.items():
                 was_in_use = installed.service.is_enabled or installed.service.is_running
@@ -103,7 +105,7 @@ def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: 
             say(f"Giving {machine.name} the restored data")
             rollout.install(machine, "stop")
             rollout.remotes[machine].run(
-                "place", machine.name, desired.data_dir, desired.wal_dir, upload=data_directories
+                "place", desired.data_dir, desired.wal_dir, upload=archives[machine]
             )
     for machine in survey.former:
         if machine in survey.installed:
@@ -122,8 +124,39 @@ def _restorer(members: list[Desired]) -> Desired:
     return max(members, key=lambda member: is_s3(member.backup_location))
 
 
-def _move(rollout: Rollout, backup: Backup, output: IO[bytes], *, is_resumed: bool) -> None:
-    """Write an archive of data directories that have the stopped members' last write."""
+def _rehearse(rollout: Rollout, backup: Backup) -> None:
+    """Find what would make the restore fail, while the members are still running."""
+    survey = rollout.survey
+    is_running = any(installed.service.is_running for installed in survey.installed.values())
+    try:
+        if is_running and not backup.moves_own_data:
+            # A planned move is refused while the old cluster is running.
+            flags = [flag for flag in backup.flags if flag != MOVE]
+            size = _run_restorer(rollout, backup._replace(flags=flags), is_trial=True)
+            require_temporary(len(survey.desired) * size)
+            _require_space(rollout, size, on_restorer=len(survey.desired) * size)
+        if MOVE in backup.flags:
+            spaces = [rollout.space(machine) for machine in survey.installed]
+            size = max(space.state_bytes for space in spaces) + LOG_BYTES
+            copies = [space.data_bytes for space in spaces]
+            working = len(survey.desired) * size + max(copies)
+            require_temporary(sum(copies) + working)
+            _require_space(rollout, size, on_restorer=working)
+    except (StepFailed, OSError) as error:
+        raise InitError(f"cannot restore: {error}; no member was stopped") from None
+
+
+def _require_space(rollout: Rollout, size: int, on_restorer: int = 0) -> None:
+    """Check that data directories of this size can reach the members, once those have stopped."""
+    members = rollout.survey.desired
+    for desired in members:
+        space = Space(rollout.remotes[desired.machine])
+        working = max(size, on_restorer) if desired is _restorer(members) else size
+        space.require_data(desired, size, staged=working)
+
+
+def _move(rollout: Rollout, backup: Backup, output: _Archives, *, is_resumed: bool) -> None:
+    """Fetch data directories that have the stopped members' last write."""
     # Import lazily, because this loads the whole server.
     from pyetcd.deployment.apply.move import choose_source, fetch_logs, require_last_write
 
@@ -136,72 +169,70 @@ def _move(rollout: Rollout, backup: Backup, output: IO[bytes], *, is_resumed: bo
             return
         _create_data_directories(rollout, backup, output)
         if ends:
-            require_last_write(ends, output, rollout.survey.desired[0].machine.name, Path(copies))
+            require_last_write(ends, output[rollout.survey.desired[0].machine], Path(copies))
 
 
 def _create_data_directories(
-    rollout: Rollout, backup: Backup, output: IO[bytes] | None, *variables: str
+    rollout: Rollout, backup: Backup, output: _Archives, *variables: str
 ) -> None:
-    """Write an archive of the restored data directories. Without `output`, only try to."""
+    """Restore the backup, fetch each member's data, and check that its machine can take it."""
+    remote = rollout.remotes[_restorer(rollout.survey.desired).machine]
+    try:
+        size = _run_restorer(rollout, backup, *variables, is_trial=False)
+        require_temporary(len(output) * size)
+        for machine, archive in output.items():
+            remote.run("send_restored", machine.name, download=archive)
+            archive.flush()
+    finally:
+        # A member that started beside these files might delete backups to make space.
+        with suppress(StepFailed):
+            remote.run("discard")
+    _require_space(rollout, size)
+
+
+def _run_restorer(rollout: Rollout, backup: Backup, *variables: str, is_trial: bool) -> int:
+    """Create the data directories on one machine, and return the size of one."""
     first = _restorer(rollout.survey.desired)
-    with TemporaryFile() as backups:
-        urls = _gather(rollout, backup, backups)
-        rollout.say(f"{'Restoring' if output else 'Testing the backup'} on {first.machine.name}")
-        rollout.remotes[first.machine].run(
-            "restore" if output else "try_restore",
+    remote = rollout.remotes[first.machine]
+    space = rollout.space(first.machine) if is_trial else Space(remote)
+    reserved = space.reserved_at(WORK)
+    # One directory is enough for a trial, which shares the disk with a running member.
+    members = first.value(settings.MEMBER_LIST).split(",")[: 1 if is_trial else None]
+    with open_sources(rollout, backup.locations) as (sources, urls):
+
+        def serve(message: bytes) -> bytes:
+            name, *request = json.loads(message)
+            if not name:  # Instead of a request, this has the number of bytes that do not fit.
+                raise space.shortage("the restore", WORK, request[0], reserved)
+            return sources[name].respond(json.dumps(request).encode())
+
+        own = {
+            name: source.path if source.machine == first.machine else ""
+            for name, source in sources.items()
+        }
+        job = {"sources": own, "members": len(members), "reserved": reserved}
+        rollout.say(f"{'Testing the backup' if is_trial else 'Restoring'} on {first.machine.name}")
+        reports = remote.run(
+            "try_restore" if is_trial else "restore",
             *(f"{name}={text}" for name, text in first.environment.items() if _is_for_s3(name)),
             f"TZ={backup.time_zone}",
             *variables,
-            "--",
-            *_cluster_flags(first),
+            *("--", read_program("restorer.py"), json.dumps(job)),
+            *_cluster_flags(first, members),
             *backup.flags,
             *urls,
-            upload=backups,
-            download=output,
+            serve=serve,
         )
+    return int(reports["size"])
 
 
-def _gather(rollout: Rollout, backup: Backup, archive: IO[bytes]) -> list[str]:
-    """Append all directories and files with backups to `archive`, and return the S3 URLs."""
-    pack({}, archive)
-    urls = {*filter(is_s3, backup.locations)}
-    for number, location in enumerate(backup.locations, 1):
-        if location not in urls:
-            _append(Path(location).resolve(), f"backups/{number}-", archive)
-    if not backup.locations:
-        own = {member.machine.name: member.backup_location for member in rollout.survey.desired}
-        shared = rollout.survey.desired[0].backup_location
-        # A former machine may have the only backups, for example before a move to new machines.
-        for machine in rollout.survey.installed:
-            location = own.get(machine.name, shared)
-            if is_s3(location):
-                urls.add(location)
-            elif location:
-                rollout.say(f"Fetching the backups in {location} from {machine.host}")
-                name = f"{machine.name}@{str(machine.host).replace(':', '.')}"
-                rollout.remotes[machine].run("send_backups", location, name, download=archive)
-    return sorted(urls)
-
-
-def _append(path: Path, prefix: str, archive: IO[bytes]) -> None:
-    """Append a file or directory with a prefix to its name, following symbolic links."""
-
-    def skip_loop(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
-        # A restored data directory has a link to itself.
-        source = path.parent / entry.name.removeprefix(prefix)
-        return None if source.parent.resolve().is_relative_to(source.resolve()) else entry
-
-    with tarfile.open(fileobj=archive, mode="w|", dereference=True) as part:
-        part.add(path, prefix + path.name, filter=skip_loop)
-
-
-def _cluster_flags(desired: Desired) -> list[str]:
-    flags = [f"--initial-cluster={desired.value(settings.MEMBER_LIST)}"]
+def _cluster_flags(desired: Desired, members: list[str]) -> list[str]:
+    flags = [f"--initial-cluster={','.join(members)}"]
     if token := desired.value(settings.TOKEN):
         flags.append(f"--initial-cluster-token={token}")
     # For a single member, --data-dir is its own directory instead of the parent.
-    is_alone = "," not in desired.value(settings.MEMBER_LIST)
-    return [*flags, f"--data-dir=restored/{f'{desired.machine.name}.etcd' if is_alone else ''}"]
+    own = f"{desired.machine.name}.etcd" if len(members) == 1 else ""
+    return [*flags, f"--data-dir=restored/{own}"]
 
 
 def _is_for_s3(variable: str) -> bool:

@@ -3,11 +3,13 @@
 import json
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import cached_property
 from importlib.resources import files
 from itertools import groupby
 from textwrap import wrap
 from typing import Final, NamedTuple
 
+from pyetcd.config.security import IN_MEMORY
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply import changes, membership
 from pyetcd.deployment.apply.cluster import Cluster, Probe, View
@@ -24,6 +26,7 @@ from pyetcd.deployment.apply.plan import (
     is_vacated,
 )
 from pyetcd.deployment.apply.remote import TIMEOUT_SECONDS, Remote, StepFailed, in_folder
+from pyetcd.deployment.apply.space import WORK, Space
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import PEER_PORT, Machine
 
@@ -73,6 +76,9 @@ class Rollout:
         if not self.survey.view.is_serving:
             self._start_cluster(steps)
             return
+        for step in steps:
+            if step.starts:
+                self._require_space_for_copy(step)
         if not self._ignore_health:
             self._try_backups([step.machine for step in steps if step.installs])
         remaining = list(steps)
@@ -105,6 +111,12 @@ class Rollout:
             upload["check_settings.py"] = (files(__package__) / "check_settings.py").read_bytes()
             program = in_folder("program", desired.program) if step.builds else {}
             source = ["program"] if len(program) > 1 else [*program]
+            if program:
+                space = self.space(step.machine)
+                space.require("the program's files", {WORK: sum(map(len, program.values()))})
+                # Only install.sh knows whether it has to build, and what it must install for that.
+                lines = (f"{device} {size}\n" for device, size in space.reserved.items())
+                upload["member/reserved"] = "".join(lines).encode()
             try:
                 self.remotes[step.machine].run("prepare", *source, upload=upload | program)
             except StepFailed as error:
@@ -123,6 +135,14 @@ class Rollout:
             with ThreadPoolExecutor() as threads:
                 list(threads.map(prepare_one, steps))
 
+    def space(self, machine: Machine) -> Space:
+        """Measure a machine whose member is still as the survey found it."""
+        return Space(self.remotes[machine], self.survey.installed[machine], self._state_bytes)
+
+    @cached_property
+    def _state_bytes(self) -> int:
+        return self._cluster.state_bytes(self.survey.view)
+
     def install(self, machine: Machine, action: str) -> None:
         upload = in_folder("member", self._desired[machine].files)
         self.remotes[machine].run("activate", action, upload=upload)
@@ -135,6 +155,14 @@ class Rollout:
         """Wait for members that come up together, and accept their changes."""
         if failure := self._try_cluster(machines, started):
             raise InitError(self._report(failure) + _ADVICE)
+
+    def _require_space_for_copy(self, step: Step) -> None:
+        """Check the disk of a member that will copy the data from the others."""
+        desired = self._desired[step.machine]
+        copies = step.action is Action.JOIN or not self.survey.installed[step.machine].has_data
+        if copies and desired.value("ETCD_DATA_DIR") != IN_MEMORY:
+            space = Space(self.remotes[step.machine])
+            space.require_data(desired, self._state_bytes)
 
     def _try_backups(self, machines: list[Machine]) -> None:
         """Test changed backup settings, since a member may not report a failure for a long time."""

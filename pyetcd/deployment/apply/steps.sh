@@ -19,6 +19,8 @@ previous=/etc/pyetcd/previous.tar
 lock=/run/pyetcd-apply.lock
 # Where files arrive. It is deleted before and after each step, because they include keys.
 work=/var/lib/pyetcd-apply
+# What a restore has fetched and created. It is deleted at the latest when the lock is released.
+restoring=$work.restore
 
 fail() { echo "$*" >&2; exit 1; }
 
@@ -42,10 +44,9 @@ stage() {
     sync "$2.new"
 }
 
-# unpack [PATH...]
 unpack() {
     mkdir $work
-    tar -x --ignore-zeros --no-same-owner --touch -C $work ${1:+"$@" complete}
+    tar -x --ignore-zeros --no-same-owner --touch -C $work
     # tar does not notice if its input is cut off between two files.
     [ -e $work/complete ] || fail "the connection was lost during the upload"
 }
@@ -59,9 +60,11 @@ hold() {
     exec 8>>$lock
     flock -w 3 8 || { echo busy | report lock; exit; }
     echo "$run" > $lock
+    rm -rf $restoring || true
     echo held | report lock
     while [ "$(timeout 120 head -n 1 8>&-)" ]; do :; done
     : > $lock
+    rm -rf $restoring
 }
 
 # status DATA_DIR
@@ -100,10 +103,24 @@ reach() {
     wait
 }
 
-# relay PROGRAM: runs relay.py.
+# relay PROGRAM [ARGUMENT...]: runs relay.py or share.py.
 relay() {
-    for python in $program/bin/python python3; do
-        ! $python -I -S -c '' </dev/null 2>/dev/null || { echo ready | report relay; exec $python -I -S -c "$1"; }
+    for python in $program/bin/python $releases/prepared/bin/python python3; do
+        ! $python -I -S -c '' </dev/null 2>/dev/null || { echo ready | report relay; exec $python -I -S -c "$@"; }
+    done
+}
+
+# measure DIRECTORY...: reports each one's file system, free blocks, block size and file sizes.
+measure() {
+    number=0
+    for directory; do
+        existing=$directory
+        while [ ! -e "$existing" ]; do existing=$(dirname "$existing"); done
+        # Its size identifies a file system, because Btrfs subvolumes have separate device numbers.
+        disk=$(stat -f -c '%b %a %S' "$existing")
+        { echo "$disk"; find -H "$directory" -maxdepth 1 -type f -printf '%s\n' 2>/dev/null; } |
+            report $number
+        number=$((number + 1))
     done
 }
 
@@ -243,33 +260,44 @@ uninstall() {
 
 # ------------------------------------------------------------------------------------- restoring
 
-# send_backups DIRECTORY NAME: prints an archive in which the directory is backups/NAME.
-send_backups() {
-    [ -d "$1" ] || return 0
-    # The status 1 means that files have changed meanwhile, as they do while the member is running.
-    tar -c --exclude=./lost+found --warning=no-file-changed --warning=no-file-removed \
-        --transform "s,^\.,backups/$2,S" -C "$1" . || [ $? = 1 ]
+# share PROGRAM DIRECTORY
+share() {
+    if [ -d "$2" ]; then relay "$@"; else echo missing | report share; fi
 }
 
-# try_restore VARIABLE=VALUE... -- ARGUMENT...: creates data directories in the working directory.
-try_restore() {
+# send_files DIRECTORY: prints an archive of the files directly in a stopped member's directory.
+send_files() {
+    [ -d "$1" ] || return 0
+    tar -c -I 'gzip -1' --exclude='./*/*' -C "$1" .
+}
+
+# run_restore VARIABLE=VALUE... -- PROGRAM ARGUMENT...: runs restorer.py.
+run_restore() {
     # If memory runs out, the kernel should kill the restore instead of a running member.
     echo 1000 2>/dev/null > /proc/self/oom_score_adj || true
     while [ "$1" != -- ]; do export "${1?}"; shift; done
     shift
-    unpack
-    cd $work
-    [ ! -d backups ] || set -- "$@" $work/backups/*
-    HOME=/var/lib/pyetcd $releases/prepared/bin/pyetcdctl snapshot restore "$@" > output 2> notes ||
-        fail "$(without_copies notes)"
+    mkdir -p $restoring
+    cd $restoring
+    code=0
+    HOME=/var/lib/pyetcd $releases/prepared/bin/python -P -c "$@" 3>&1 > output 2> notes || code=$?
+    : | report request
+    [ $code = 0 ] || fail "$(without_copies notes)"
 }
 
 # without_copies FILE: prints the file with the backups' origins instead of their temporary paths.
-without_copies() { sed -E "s,$work/backups/([0-9]+-)?,,g" "$1"; }
+without_copies() { sed -E "s,$(pwd -P)/backups/([0-9]+-)?,,g" "$1"; }
 
-# Like try_restore, but prints an archive of the data directories.
+# Keeps only the files that it has fetched.
+try_restore() {
+    run_restore "$@"
+    rm -r restored
+}
+
+# Keeps only the data directories that it has created.
 restore() {
-    try_restore "$@"
+    run_restore "$@"
+    rm -rf backups fetched
     # This leaves out the advice on how to start the members by hand, an unused v2 API that has only
     # root, and a flag that is implied.
     without_copies output |
@@ -277,8 +305,12 @@ restore() {
     # A restore sees only the one data directory that `pyetcd apply` has compared with the others.
     [ -z "${is_complete-}" ] || sed -i '/cannot prove that/d; /^if the old cluster took/d' notes
     without_copies notes | sed '/^add your usual flags/d; s/=N --mark-compacted/=N/' >&2
-    tar -c -C restored .
 }
+
+# send_restored NAME: prints an archive of a member's restored data.
+send_restored() { tar -c -I 'gzip -1' -C "$restoring/restored/$1.etcd" member; }
+
+discard() { rm -rf $restoring; }
 
 # set_aside DATA_DIR WAL_DIR: moves a member's data to a place where it is never used or deleted.
 set_aside() {
@@ -297,25 +329,27 @@ set_aside() {
     [ ! -e "$1/set-aside/$number" ] || echo "moved the earlier data to $1/set-aside/$number"
 }
 
-# place NAME DATA_DIR WAL_DIR: gives a member its restored data.
+# place DATA_DIR WAL_DIR: gives a member the data from `send_restored`.
 place() {
-    unpack "./$1.etcd"
-    set_aside "$2" "$3"
-    for path in /var/lib/pyetcd "$2" ${3:+"$3"}; do
+    mkdir $work
+    # gzip notices if its input is cut off.
+    tar -x -z --no-same-owner --touch -C $work member
+    set_aside "$1" "$2"
+    for path in /var/lib/pyetcd "$1" ${2:+"$2"}; do
         [ -d "$path" ] || install -d -o pyetcd -g pyetcd -m 700 "$path"
     done
-    chown -R pyetcd:pyetcd $work/"$1".etcd
-    if [ "$3" ]; then
-        mv $work/"$1".etcd/member/wal/* "$3"
-        rmdir $work/"$1".etcd/member/wal
+    chown -R pyetcd:pyetcd $work/member
+    if [ "$2" ]; then
+        mv $work/member/wal/* "$2"
+        rmdir $work/member/wal
     fi
-    mv $work/"$1".etcd/member "$2"
-    sync -f "$2" ${3:+"$3"}
+    mv $work/member "$1"
+    sync -f "$1" ${2:+"$2"}
 }
 
 # ------------------------------------------------------------------------------------------ main
 
-if [ "$step" != hold ] && [ "$step" != relay ]; then
+if [ "$step" != hold ] && [ "$step" != relay ] && [ "$step" != share ]; then
     # This sets the step's output off from a banner or a login script's.
     echo | report begin
     command -v systemctl >/dev/null || fail "this machine has no systemd"

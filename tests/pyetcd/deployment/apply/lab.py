@@ -4,6 +4,7 @@ import json
 import os
 import pickle
 import zipfile
+import zlib
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, redirect_stderr, redirect_stdout, suppress
 from functools import cache, partial
@@ -20,7 +21,7 @@ from pyetcd.deployment.apply import command as apply_command
 from pyetcd.deployment.apply import connections, monitor, plan, rollout
 from pyetcd.deployment.apply.cluster import View
 from pyetcd.deployment.apply.health import Health
-from pyetcd.deployment.apply.remote import Installed, Service, StepFailed
+from pyetcd.deployment.apply.remote import Installed, Service, StepFailed, Usage
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.validation import validate
@@ -61,6 +62,9 @@ class Lab:
         # The arguments and the backups of the last restore
         self.restore_arguments: tuple[str, ...] = ()
         self.restore_upload = b""
+        # The free bytes on the only disk of each host that has few, and the size of the data
+        self.free_bytes: dict[str, int] = {}
+        self.state_bytes = 10**6
         # The last arguments of each step, by its event
         self.arguments: dict[str, tuple[str, ...]] = {}
         # Why members have not responded, with one item for each attempt
@@ -281,9 +285,7 @@ class Lab:
                 is_moving = host.process.peer_url not in member.peer_urls
                 self._stopped.append((host, member.id == world.leader and not is_moving))
         elif step == "restore":
-            upload.seek(0)
-            assert not world.running()
-            assert b"incomplete" not in upload.read(), "the backups may lack the last writes"
+            assert not world.running(), "the backups may lack the last writes"
         elif step == "set_aside":
             assert member not in world.members.values(), "a current member loses its data"
 
@@ -326,9 +328,28 @@ class _Remote:
             for host in hosts
         }
 
-    def run(self, step: str, *arguments: str, upload: Any = None, download: Any = None) -> None:
+    def measure(self, *directories: str) -> list[Usage]:
+        self._connect("measure")
+        free, size = self._lab.free_bytes.get(str(self.machine.host), 10**12), self._lab.state_bytes
+        return [Usage("disk", free, size, size) for _ in directories]
+
+    @contextmanager
+    def share(self, directory: str) -> Iterator[Callable[[bytes], bytes] | None]:
+        self.run("share", directory)
+        content = zlib.compress(f"\na backup from {self.machine.host}:{directory}".encode())
+        yield (lambda _: content) if self._host.has_backups else None
+
+    def run(
+        self,
+        step: str,
+        *arguments: str,
+        upload: Any = None,
+        download: Any = None,
+        serve: Any = None,
+    ) -> dict[str, bytes]:
         try:
-            self._run(step, arguments, upload, download)
+            self._run(step, arguments, serve or upload, download)
+            return {"size": b"%d" % self._lab.state_bytes}
         except StepFailed as error:
             raise StepFailed(str(error), self.machine) from None
         except model.Rejected:
@@ -381,29 +402,37 @@ class _Remote:
                 host.uninstall()
             case "set_aside":
                 host.move_data_aside(arguments[0])
-            case "send_backups":
+            case "share" | "send_files":
                 assert arguments[0].startswith("/")
-                origin = f"a backup from {self.machine.host}:{arguments[0]} as {arguments[1]}\n"
-                download.write(origin.encode() * host.has_backups)
-                download.write(b"incomplete" * bool(self._lab.world.running()))
             case "try_restore" | "restore":
-                upload.seek(0)
-                self._lab.restore_upload = backups = upload.read()
+                job = json.loads(arguments[arguments.index("--") + 2])
+                backups = b"".join(_read_source(upload, name) for name in job["sources"])
+                self._lab.restore_upload = backups
                 if b"a backup" not in backups and "s3://bucket" not in arguments:
                     raise StepFailed(f"{step} failed")
                 if step == "try_restore":
                     return
                 self._lab.restore_arguments = arguments
                 flags = dict(flag.split("=", 1) for flag in arguments if "=" in flag)
-                json_data = json.dumps(self._lab.world.new_cluster(flags["--initial-cluster"]))
-                download.write(json_data.encode())
+                self._restored = self._lab.world.new_cluster(flags["--initial-cluster"])
+            case "send_restored":
+                download.write(json.dumps(self._restored[arguments[0]]).encode())
+            case "discard":
+                self._restored = {}
             case "place":
-                assert all(path.startswith("/") for path in arguments[1:] if path)
+                assert all(path.startswith("/") for path in arguments if path)
                 upload.seek(0)
-                host.move_data_aside(arguments[1])
-                host.data[arguments[1]] = Data(*json.loads(upload.read())[arguments[0]])
+                host.move_data_aside(arguments[0])
+                host.data[arguments[0]] = Data(*json.loads(upload.read()))
             case _:
                 raise AssertionError(f"the model lacks the step {step}")
+
+
+def _read_source(serve: Callable[[bytes], bytes], name: str) -> bytes:
+    """Return a line with the text of a file, or of a directory's file `content`, and its name."""
+    requests = (json.dumps([name, "read", "", [file, 0, 100]]) for file in ("", "content"))
+    texts = (zlib.decompress(serve(request.encode())).partition(b"\n")[2] for request in requests)
+    return max(texts) + f" as {name}\n".encode()
 
 
 class _Cluster:
@@ -422,6 +451,9 @@ class _Cluster:
     def health(self, view: View) -> Health | None:
         is_lost = next(self._lab.lost_verdicts, False)
         return self._lab.world.health() if view.probes and not is_lost else None
+
+    def state_bytes(self, view: View) -> int:
+        return self._lab.state_bytes if view.probes else 0
 
     def lacks_authentication(self) -> bool:
         return not self._lab.world.has_authentication

@@ -58,14 +58,14 @@ def test_later_write_of_any_member_through_either_api_stops_the_move(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     archive, names = BytesIO(), ["member/snap/1", "member/wal/2"]
-    pack({f"./m1.etcd/{name}": b"damaged" for name in names}, archive)
+    pack(dict.fromkeys(names, b"damaged"), archive)
     archive.seek(0)
     with tarfile.open(fileobj=archive, mode="a") as entries:
-        link = tarfile.TarInfo("./m1.etcd/member/wal/link")
+        link = tarfile.TarInfo("member/wal/link")
         link.type, link.linkname = tarfile.SYMTYPE, "2"
         entries.addfile(link)
     with pytest.raises(StepFailed, match="unreadable"):
-        require_last_write([], archive, "m1", tmp_path)
+        require_last_write([], archive, tmp_path)
     assert sorted(files_in(tmp_path / "restored")) == names
     same = log_end(1, 2, 20)
     monkeypatch.setattr(move, "read_log_end", lambda _: same._replace(cluster_id=NEW))
@@ -76,7 +76,7 @@ def test_later_write_of_any_member_through_either_api_stops_the_move(
         )
         is_later = origin == OLD and 2 in (v2, v3)
         with pytest.raises(StepFailed, match="m2 has later writes") if is_later else nullcontext():
-            require_last_write([same, other][::order], BytesIO(), "m1", tmp_path / str(number))
+            require_last_write([same, other][::order], BytesIO(), tmp_path / str(number))
 
 
 def files_in(directory: Path) -> dict[str, str]:
@@ -87,9 +87,9 @@ def files_in(directory: Path) -> dict[str, str]:
 def test_logs_are_read_from_the_directories_that_each_member_has_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def send(_step: str, directory: str, name: str, download: IO[bytes]) -> None:
+    def send(_step: str, directory: str, download: IO[bytes]) -> None:
         names = ("1", "2", "set-aside/3", "../4")
-        pack({f"backups/{name}/{file}": directory.encode() for file in names}, download)
+        pack({f"./{file}": directory.encode() for file in names}, download)
 
     found = {
         Machine("a", "new"): Installed(),

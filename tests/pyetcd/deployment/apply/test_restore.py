@@ -2,7 +2,6 @@
 
 import re
 import tarfile
-from io import BytesIO
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -68,6 +67,7 @@ def test_the_trial_and_the_restore_get_exactly_the_flags_and_the_access_to_s3(
     for step, own in (("try_restore", passed.removesuffix(MOVE)), ("restore", passed)):
         expected = f"-- {cluster} --data-dir=restored/node1.etcd {own} s3://bucket".split()
         found = [word for word in lab.arguments[f"{step} node1"] if not word.startswith("TZ=")]
+        del found[3:5]  # The program and its job
         assert found == [*access, *expected]
 
 
@@ -86,8 +86,8 @@ def test_every_machine_supplies_its_own_backups_and_keeps_its_own_directories(la
         f"10.0.0.{number}:{path} as node{number}@10.0.0.{number}"
         for number, path in {1: usual, 2: f"{home}/old", 4: usual, 5: usual}.items()
     ]
-    assert lab.arguments["place node2"] == ("node2", f"{home}/data", f"{home}/wal")
-    assert lab.arguments["place node3"] == ("node3", f"{home}/node3.etcd", "")
+    assert lab.arguments["place node2"] == (f"{home}/data", f"{home}/wal")
+    assert lab.arguments["place node3"] == (f"{home}/node3.etcd", "")
 
 
 def test_all_given_locations_are_used_and_no_others(lab: Lab) -> None:
@@ -95,13 +95,11 @@ def test_all_given_locations_are_used_and_no_others(lab: Lab) -> None:
     lab.set("ETCD_BACKUP_DIR=s3://own", "members/node2.env")
     for folder in map(Path, ("first/copy", "second/copy")):
         folder.mkdir(parents=True)
-        (folder / "file").write_text("a backup")
+        (folder / "content").write_text("a backup")
     events = lab.apply("--restore first/copy second/copy s3://a S3://b").events
-    assert "send_backups node1" not in events
+    assert "share node1" not in events
     assert lab.restore_arguments[-3:] == ("--data-dir=restored/", "S3://b", "s3://a")
-    with tarfile.open(fileobj=BytesIO(lab.restore_upload), ignore_zeros=True) as archive:
-        files = [entry.name for entry in archive if entry.isfile()]
-    assert files == ["backups/1-copy/file", "backups/2-copy/file"]
+    assert lab.restore_upload == b"a backup as 1-copy\na backup as 2-copy\n"
 
 
 @pytest.mark.parametrize("newest", [1, 2, 3], ids=["staying", "stopped", "leaving"])
@@ -116,7 +114,7 @@ def test_a_planned_move_continues_from_the_newest_log_and_needs_no_backups(
     events = lab.apply(f"--restore {MOVE}").events
     assert moved_members(lab) == [b"node%d" % newest]
     assert {MOVE, "is_complete=yes"} <= {*lab.restore_arguments}
-    assert events.index("stop node3") < events.index("send_backups node1")
+    assert events.index("stop node3") < events.index("send_files node1")
 
 
 @pytest.mark.parametrize("source", ["", "copy", "--at @1700000000", "--from full.db"])
@@ -149,7 +147,7 @@ def test_only_an_interrupted_move_trusts_a_copy_that_has_never_run(
     assert moved_members(lab) == [b"node1" if was_interrupted else b"node2"]
 
 
-@pytest.mark.parametrize("step", ["stop", "send_backups"])
+@pytest.mark.parametrize("step", ["stop", "share"])
 @pytest.mark.parametrize("number", [2, 3], ids=["staying", "leaving"])
 def test_no_data_is_replaced_unless_every_machine_stops_and_sends_its_backups(
     lab: Lab, step: str, number: int

@@ -608,7 +608,7 @@ def test_a_restore_that_fails_late_starts_the_members_that_were_in_use(lab: Lab)
     lab.when("before restore node1", fail_step)
     result = lab.fail("--restore")
     assert "this run has not changed any data" in result.output
-    assert result.events[-3:] == ["send_backups node3", "start node1", "start node2"]
+    assert result.events[-3:] == ["discard node1", "start node1", "start node2"]
 
 
 def test_members_without_backups_are_restored_only_from_a_given_location(lab: Lab) -> None:

@@ -1,0 +1,204 @@
+"""A restore on a machine fetches what it reads, once, and writes only what fits."""
+
+import json
+import shutil
+import subprocess
+import sys
+import zlib
+from base64 import b64decode
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from pyetcd.backup.reading import read
+from pyetcd.deployment.apply import share
+from pyetcd.deployment.apply.remote import read_program
+from pyetcd.v3.machine.commands import AddUser
+from scripts.harness.releases import PREVIOUS, RELEASES, extract, interpreter
+from tests.pyetcd.backup.archive.simulated import BackedUpCluster, Storage, flip
+from tests.pyetcd.server.cluster import propose
+
+pytestmark = pytest.mark.slow
+
+
+class Backups(NamedTuple):
+    """A location during the trial, and after further writes and full backups."""
+
+    early: Storage
+    late: Storage
+    # A time within the early backups
+    moment: int
+
+
+@pytest.fixture(scope="module")
+def backups() -> Backups:
+    with BackedUpCluster(1, interval=10) as cluster:
+        cluster.write(35, 1000)
+        early, moment = cluster.storage.copy("early"), int(cluster.now) - 4
+        propose(cluster.leader, AddUser("ann", None))
+        cluster.write(12, 1000)
+        cluster.run(4)
+    return Backups(early, cluster.storage, moment)
+
+
+class Restorer:
+    """Runs restorer.py, and responds to it as `pyetcd apply` does."""
+
+    def __init__(self, root: Path) -> None:
+        self.root, self.work, self.python = root, root / "work", [sys.executable]
+        self.work.mkdir()
+        self.sources: dict[str, str] = {}
+
+    def offer(self, name: str, storage: Storage) -> None:
+        self.sources[name] = ""
+        for file, content in storage.content.items():
+            (self.root / name / file).parent.mkdir(parents=True, exist_ok=True)
+            (self.root / name / file).write_bytes(content)
+
+    def run(self, *flags: str, reserved: int = 0, lost_at: str = "nothing") -> int | None:
+        """Return the number of restored keys, or None after a failure."""
+        # The files that were fetched whole, and the bytes that did not fit
+        self.fetched, self.missing = list[str](), 0
+        shutil.rmtree(self.work / "default.etcd", ignore_errors=True)
+        job = json.dumps({"sources": self.sources, "members": 1, "reserved": reserved})
+        command = ["sh", "-c", '"$@" 3>&1 > output 2>&1', "sh", *self.python, "-c"]
+        command += [read_program("restorer.py"), job, *flags]
+        pipe = subprocess.PIPE
+        with subprocess.Popen(command, cwd=self.work, stdin=pipe, stdout=pipe) as process:
+            for _, kind, text in map(bytes.split, process.stdout):
+                if kind == b"request":
+                    message = b64decode(text).decode()
+                    if lost_at in message or not (response := self._respond(*json.loads(message))):
+                        break
+                    process.stdin.write(b"%d\n" % len(response) + response)
+                    process.stdin.flush()
+        self.output = (self.work / "output").read_text()
+        assert "Traceback" not in self.output, self.output
+        return None if process.returncode else read(self.work / "default.etcd")[2].store.key_count
+
+    def _respond(self, source: str, *request) -> bytes:
+        if not source:
+            [self.missing] = request
+            return b""
+        for name, _, size in request[2:] if request[0] == "read" else ():
+            if size == (self.root / source / request[1] / name).stat().st_size:
+                self.fetched.append(request[1] + name)
+        return share.respond(str(self.root / source), json.dumps(request).encode())
+
+    @property
+    def full_backups(self) -> list[str]:
+        return [name for name in self.fetched if name.endswith(".db")]
+
+
+@pytest.fixture
+def restorer(tmp_path: Path, request: pytest.FixtureRequest) -> Restorer:
+    restorer = Restorer(tmp_path)
+    if name := getattr(request, "param", ""):
+        restorer.python = interpreter(extract(RELEASES[name]) or pytest.skip(f"git lacks {name}"))
+    return restorer
+
+
+def keys(storage: Storage, *moment: int) -> int:
+    return storage.restore(*moment).data[2].store.key_count
+
+
+def newest(storage: Storage) -> list[str]:
+    return [backup.name.file for backup in reversed(storage.backups)]
+
+
+@pytest.mark.parametrize("restorer", ["", PREVIOUS], indirect=True)
+def test_after_the_trial_only_the_new_changes_are_fetched(
+    restorer: Restorer, backups: Backups
+) -> None:
+    early, late, _ = backups
+    restorer.offer("a", early)
+    assert restorer.run() == keys(early)
+    assert restorer.full_backups == newest(early)[:1] != newest(late)[:1]
+    assert len(restorer.fetched) < len(early.changes) / 2
+    restorer.offer("b", late)
+    assert restorer.run() == keys(late) > keys(early)
+    assert {*restorer.fetched} == {*late.changes} - {*early.changes}
+
+
+def test_newer_backup_is_fetched_if_the_tested_one_would_lose_writes(
+    restorer: Restorer, backups: Backups
+) -> None:
+    early, late, _ = backups
+    restorer.offer("a", early)
+    restorer.run()
+    restorer.offer("a", late.copy("gap", [min({*late.changes} - {*early.changes})]))
+    assert (restorer.run(), restorer.full_backups) == (keys(late), newest(late)[:1])
+
+
+@pytest.mark.parametrize("restorer", ["", PREVIOUS], indirect=True)
+def test_later_users_are_listed_without_a_later_backup(
+    restorer: Restorer, backups: Backups
+) -> None:
+    restorer.offer("a", backups.late)
+    assert restorer.run(f"--at=@{backups.moment}") == keys(backups.late, backups.moment)
+    assert len(restorer.full_backups) == 1
+    assert "user 'ann' was added" in restorer.output
+
+
+def test_damage_fetches_more_and_is_reported_both_times(
+    restorer: Restorer, backups: Backups
+) -> None:
+    damaged, files = backups.early.copy("damaged"), newest(backups.early)
+    for name in (files[0], damaged.changes[-2]):
+        flip(damaged, name)
+    restorer.offer("a", damaged)
+    restorer.offer("b", backups.early.copy("changes", files[:2]))
+    # Only the third backup is in a location that has all changes intact.
+    for fetched in (files[:3], []):
+        assert (restorer.run(), restorer.full_backups) == (keys(backups.early), fetched)
+        assert "using the backup before it" in restorer.output
+
+
+def test_lost_connection_is_not_taken_for_damage(restorer: Restorer, backups: Backups) -> None:
+    restorer.offer("a", backups.early)
+    assert restorer.run(lost_at=".changes") is None
+    assert not (restorer.work / "default.etcd").exists()
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_nothing_is_written_to_reserved_space(
+    restorer: Restorer, backups: Backups, is_own: bool
+) -> None:
+    restorer.offer("a", backups.early)
+    restorer.sources["a"] = str(restorer.root / "a") * is_own
+    assert restorer.run(reserved=1 << 60) is None
+    assert restorer.missing > 1 << 59
+    assert not any(path.stat().st_size for path in restorer.work.glob("*/**/*") if path.is_file())
+    assert restorer.run() == keys(backups.early)
+    assert bool(restorer.fetched) != is_own
+
+
+def test_data_directory_is_fetched_once_and_without_its_other_files(
+    restorer: Restorer, backups: Backups
+) -> None:
+    (restorer.root / "file").write_bytes(backups.early.content[newest(backups.early)[0]])
+    restorer.sources = {"file": ""}
+    assert (count := restorer.run())
+    data = (restorer.work / "default.etcd").rename(restorer.root / "data")
+    shutil.copytree(data / "member", data / "set-aside")
+    restorer.sources = {"data": ""}
+    for folders in ({"member"}, set()):
+        assert restorer.run() == count
+        assert {name.partition("/")[0] for name in restorer.fetched} == folders
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("restorer", ["1.4.0", "1.5.0"], indirect=True)
+def test_releases_with_the_earlier_layout_restore_too(restorer: Restorer, backups: Backups) -> None:
+    restorer.offer("a", backups.early)
+    assert (restorer.run(), len(restorer.full_backups)) == (keys(backups.early), 1)
+
+
+def test_only_the_backups_are_shared(tmp_path: Path) -> None:
+    (tmp_path / "backups").mkdir()
+    (tmp_path / "key").write_text("secret")
+    for name in ("../key", str(tmp_path / "key")):
+        for request in (["read", name, ["", 0, 9]], ["read", "", [name, 0, 9]], ["stat", name]):
+            response = share.respond(str(tmp_path / "backups"), json.dumps(request).encode())
+            assert json.loads(zlib.decompress(response))[0][0] == "EACCES"

@@ -12,6 +12,7 @@ from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import Network, Reader
 from scripts.harness.processes import OTHER_SERVER
 from tests.docs.administrator import Administrator
+from tests.docs.aging import deploy_aged
 from tests.docs.machines import Machines
 
 TOOLS = ("bash", "curl", "ip", "nsenter", "openssl", "unshare")
@@ -64,3 +65,10 @@ def machines(reader: Reader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 @pytest.fixture
 def admin(machines: Machines, tmp_path: Path) -> Administrator:
     return Administrator(machines, tmp_path)
+
+
+@pytest.fixture
+def aged(admin: Administrator, machines: Machines) -> Administrator:
+    """The administrator of a cluster with a full history, full retention and small disks."""
+    deploy_aged(admin, machines)
+    return admin

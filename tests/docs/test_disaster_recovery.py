@@ -13,7 +13,8 @@ from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import Reader, blocks, missing_lines
 from scripts.harness.processes import free_port, wait_for
 from scripts.harness.s3_server import needs_s3, s3_server
-from tests.docs.administrator import HEALTHY, Administrator, release
+from tests.docs.administrator import HEALTHY, Administrator
+from tests.docs.aging import HOSTS, deploy_aged, disk_bytes
 from tests.docs.machines import Machines
 from tests.docs.manual import sections, shell
 
@@ -21,7 +22,6 @@ BACKUPS = sections("backups.md")
 RESTORE = BACKUPS["Restore the cluster"]
 RECOVERY = sections("recovery.md")
 S3_SETTINGS, S3_STATUS = (block.text for block in blocks(BACKUPS["Back up to S3"]))
-HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 # The most that may be lost: two shipping intervals
 LOST_SECONDS = 6
 COVERED = r"\npyetcd_backup_changes_last_success_timestamp_seconds (\S+)"
@@ -96,11 +96,8 @@ def test_members_that_are_killed_under_load_are_restored_from_s3(
 
 
 def deploy(admin: Administrator, machines: Machines, settings: str = "") -> None:
-    """Deploy the manual's cluster with some more settings, and write the key `color`."""
-    machines.boot(*HOSTS[1:])
-    release(admin.home / "first.tar")
-    admin.run("pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3\ncd cluster/admin")
-    admin.run(f"echo {settings} >> shared.env\npyetcd apply --source ../../first.tar")
+    """Deploy an aged cluster with some more settings, and write the key `color`."""
+    deploy_aged(admin, machines, settings)
     admin.run("pyetcdctl put color red")
 
 
@@ -128,6 +125,7 @@ def test_quota_is_raised_and_lost_quorum_is_regained(
     deploy(admin, machines, "ETCD_QUOTA_BACKEND_BYTES=16MiB")
     admin.run("for key in $(seq 13); do seq -s, 220000 | pyetcdctl put $key || break; done")
     assert "NOSPACE" in admin.run("pyetcdctl alarm list")
+    machines.resize_disks(disk_bytes(4096))
     follow(admin, RECOVERY["Clear the NOSPACE alarm (quota exceeded)"])
     admin.run("until pyetcdctl put color green; do sleep 1; done")
     # The survivor must have received the write.

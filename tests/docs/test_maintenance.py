@@ -9,6 +9,7 @@ import pytest
 
 from scripts.harness.releases import PREVIOUS, RELEASES, extract
 from tests.docs.administrator import HEALTHY, Administrator, release
+from tests.docs.aging import HOSTS, QUOTA_MIB, disk_bytes
 from tests.docs.machines import Machines
 from tests.docs.manual import check_samples, commands, sections
 
@@ -22,7 +23,6 @@ RESTORE = commands(sections("backups.md")["Restore the cluster"]).splitlines()[0
 ).splitlines()
 # The source in the manual's plans
 ARCHIVE = "pyetcd-17615db1.tar.gz"
-HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 INIT = "pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3"
 PROCESS = "systemctl show --property=InvocationID --value pyetcd"
 REVERTED = "The change was reverted, and the member is up again."
@@ -64,13 +64,16 @@ def members(admin: Administrator) -> list[str]:
     return sorted(map("=".join, re.findall(r"started, (\w+), https://(.*?):2380.*false", listed)))
 
 
-def test_settings_and_releases_change_without_downtime(deployed: Administrator) -> None:
-    admin, before = deployed, everywhere(deployed, PROCESS)
+def test_settings_and_releases_change_without_downtime(
+    aged: Administrator, machines: Machines
+) -> None:
+    admin, before = aged, everywhere(aged, PROCESS)
     admin.run("cp shared.env ../good.env; echo ETCD_MAX_BACKUPS=many >> shared.env")
     assert "invalid settings" in admin.fail("pyetcd apply")
     assert everywhere(admin, PROCESS) == before
     admin.run("cp ../good.env shared.env")
-    follow(admin, SETTING)
+    machines.resize_disks(disk_bytes(1024))
+    follow(admin, SETTING.replace("(not set)", f"{QUOTA_MIB}MiB"))
     assert not set(everywhere(admin, PROCESS)) & set(before)
     everywhere(admin, "grep QUOTA_BACKEND_BYTES=1GiB /etc/pyetcd.env")
     release(admin.home / "second.tar")
@@ -89,8 +92,8 @@ def test_settings_and_releases_change_without_downtime(deployed: Administrator) 
     assert not set(everywhere(admin, PROCESS)) & set(before)
 
 
-def test_member_that_does_not_come_back_is_reverted(deployed: Administrator) -> None:
-    admin, before = deployed, everywhere(deployed, PROCESS)
+def test_member_that_does_not_come_back_is_reverted(aged: Administrator) -> None:
+    admin, before = aged, everywhere(aged, PROCESS)
     release(admin.home / "bad.tar", '[ "$*" != "-m pyetcd" ] || { echo it crashed; exit 1; }')
     admin.run("echo ETCD_MAX_BACKUPS=5 >> shared.env")
     with admin.writing():
@@ -105,9 +108,9 @@ def test_member_that_does_not_come_back_is_reverted(deployed: Administrator) -> 
 
 
 def test_only_one_run_works_at_a_time_and_a_killed_one_leaves_nothing(
-    deployed: Administrator,
+    aged: Administrator,
 ) -> None:
-    admin = deployed
+    admin = aged
     admin.run("cp -r .. ../../copy; echo ETCD_MAX_BACKUPS=5 >> shared.env")
     with admin.writing(), admin.start("exec pyetcd apply --yes") as run:
         assert run.stdout is not None
@@ -130,8 +133,8 @@ def test_only_one_run_works_at_a_time_and_a_killed_one_leaves_nothing(
     assert "is outdated" in admin.fail("pyetcd apply --dir ../../copy")
 
 
-def test_members_are_added_and_removed(deployed: Administrator, machines: Machines) -> None:
-    admin = deployed
+def test_members_are_added_and_removed(aged: Administrator, machines: Machines) -> None:
+    admin = aged
     machines.boot("db4.example.com")
     apply(admin, commands(TASKS["Add a member"]).replace("10.0.0.4", "db4.example.com"))
     assert "node4=db4.example.com" in members(admin)
@@ -144,8 +147,8 @@ def test_members_are_added_and_removed(deployed: Administrator, machines: Machin
     assert "node2=10.0.0.2" in members(admin)
 
 
-def test_members_are_moved_and_replaced(deployed: Administrator, machines: Machines) -> None:
-    admin = deployed
+def test_members_are_moved_and_replaced(aged: Administrator, machines: Machines) -> None:
+    admin = aged
     with admin.writing():
         machines.change_address("10.0.0.2", "10.0.0.12")
         admin.run("pyetcd init move node2=10.0.0.12\npyetcd apply")
@@ -221,8 +224,8 @@ def test_secret_is_erased_from_the_data_and_the_backups(deployed: Administrator)
     assert admin.run("pyetcdctl get --print-value-only color") == "red\n"
 
 
-def test_backups_are_restored(deployed: Administrator, machines: Machines) -> None:
-    admin, get = deployed, "pyetcdctl get --print-value-only color"
+def test_backups_are_restored(aged: Administrator, machines: Machines) -> None:
+    admin, get = aged, "pyetcdctl get --print-value-only color"
     admin.run("pyetcdctl put color red; sleep 3")
     moment = int(time.time())
     admin.run("sleep 3; pyetcdctl put color green; echo ETCD_WAL_DIR=/var/wal >> shared.env")

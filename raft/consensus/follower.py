@@ -81,9 +81,12 @@ class Follower:
         return Campaign(pre_vote=state.config.pre_vote and not state.is_only_voter)
 
     def quiet_ticks(self) -> int:
-        """Return 0 once half an election timeout has passed; see `Core.quiet_ticks`."""
+        """Return 0 once half an election timeout has passed, or a campaign is due.
+
+        See `Core.quiet_ticks`.
+        """
         config = self.state.config
-        left = config.election_ticks // 2 - self.elapsed_ticks
+        left = min(config.election_ticks // 2, self.timeout_ticks - 1) - self.elapsed_ticks
         return 0 if left <= 0 or self.state.is_only_voter else min(left, config.heartbeat_ticks - 1)
 
     def campaign_soon(self) -> None:

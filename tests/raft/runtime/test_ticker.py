@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from raft import Entry, Envelope
-from raft.messages import Append, AppendResponse, Heartbeat, PreVoteResponse, VoteResponse
+from raft.messages import Append, AppendResponse, Heartbeat, PreVote, PreVoteResponse, VoteResponse
 from raft.types import NORMAL
 from tests.raft.runtime.node_world import TICK_SECONDS, World
 from tests.support.virtual_time import virtual
@@ -141,3 +141,19 @@ async def test_blocked_loop_does_not_look_like_a_silent_leader(tmp_path: Path):
             world.loop.jump(10 * ELECTION_TICKS * TICK_SECONDS)
             await pass_ticks(0.1)
         assert world.node.core.silent_timeouts * ELECTION_TICKS < HEARTBEAT_TICKS + blocks
+
+
+@virtual
+async def test_leaderless_follower_campaigns_soon_after_refusing_a_stale_candidate(tmp_path: Path):
+    world = World(
+        tmp_path,
+        voters=(1, 2, 3),
+        election_ticks=200,
+        heartbeat_ticks=20,
+        start_worker=lambda *_: Worker(),
+    )
+    await world.start()
+    await pass_ticks(1.5)
+    world.node.receive([Envelope(2, 1, 2, PreVote(0, 0))])
+    assert await ticks_until(lambda: world.node.core.role != "follower") <= 2
+    await world.stop()

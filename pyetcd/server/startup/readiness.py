@@ -7,6 +7,9 @@ member applied, such as the revocation of a permission.
 Startup is usually quick, so requests are held for the first few seconds. If the member is still not
 ready by then, held and new requests fail with an explanation, so that clients can fail over. A
 patient client (see `http/patience.py`) gets that explanation only when its request times out.
+
+New requests fail at the next sweep rather than at once. etcd's Go client makes only 100 attempts,
+whatever its deadline, and would otherwise use them up within two seconds.
 """
 
 import asyncio
@@ -118,7 +121,7 @@ class Readiness:
     def wait(self, done: ReadDone, client: Client | None = None) -> None:
         """Call `done` once the member is ready, or with an error that explains why it is not."""
         is_patient = client is not None and client.is_patient
-        if self.is_ready or self._has_ended or (self._refusal is not None and not is_patient):
+        if self.is_ready or self._has_ended:
             self._loop.call_soon(done, None if self.is_ready else self._refusal)
         else:
             self._waiting.append((self._pending.last_sweep() if is_patient else 0, done, client))

@@ -23,8 +23,10 @@ from pyetcd.protocol.messages.rpc import (
 )
 from pyetcd.protocol.v2_errors import RaftInternal
 from pyetcd.protocol.v3_errors import UNAVAILABLE, UNKNOWN_SERVICE, USER_NAME_EMPTY
+from pyetcd.server.requests.proposals import SWEEP_SECONDS
 from pyetcd.server.startup.readiness import COMPLAINT_SECONDS, PATIENCE_SECONDS, Readiness
 from raft import PeerRejected
+from raft.sim import SECOND
 from scripts.sim import Load
 from scripts.sim.member import SimulatedMember
 from scripts.sim.network.wire import Answer, Call, json_request
@@ -102,9 +104,9 @@ def test_member_without_quorum_lists_its_unreachable_peers(caplog: pytest.LogCap
     assert code == UNAVAILABLE
     for other in others:
         assert f"{other.process.server_id:x} (m{other.process.server_id:x} at http://" in text
-    # From now on, clients need not wait.
+    # From now on, clients wait only for the next sweep.
     again = stale_read(cluster, alone)
-    cluster.run(0.001)
+    cluster.run(SWEEP_SECONDS)
     assert again.ended == read.ended
     answers: list[Answer] = []
     call = Call(cluster.world, 0, on_answer=answers.append, on_lost=lambda: None)
@@ -117,6 +119,24 @@ def test_member_without_quorum_lists_its_unreachable_peers(caplog: pytest.LogCap
     cluster.restart()
     cluster.run(2)
     assert stale_read(cluster, alone).ended == "OK"
+
+
+@pytest.mark.parametrize(
+    ("method", "message"), [("KV.Range", RangeRequest(b"a")), ("KV.Put", PutRequest(b"a"))]
+)
+def test_hundred_attempts_of_the_go_client_outlast_a_staggered_start(method, message):
+    cluster = SimulatedCluster()
+    for member in cluster.running():
+        cluster.kill(member)
+    cluster.servers[1].start()
+    cluster.run(PATIENCE_SECONDS)
+    client = Client(cluster, cluster.member(1))
+    cluster.world.clock.after(20 * SECOND, cluster.restart)
+    refusals = 0
+    while isinstance(client.ask(method, message), tuple) and refusals < 100:
+        refusals += 1
+    # With fewer, the client would be slow to reach a member that works.
+    assert 75 < refusals < 100
 
 
 @pytest.mark.slow
@@ -288,7 +308,7 @@ async def test_request_passes_only_between_a_confirmed_read_and_the_end(is_patie
                 readiness.end("stopped")
             elif event != "pause" and reads:
                 reads.pop()(None if event == "confirm" else RaftInternal("timed out"))
-            await asyncio.sleep(PATIENCE_SECONDS if event == "pause" else 0.01)
+            await asyncio.sleep(PATIENCE_SECONDS if event == "pause" else SWEEP_SECONDS + 0.01)
             past = events[:count]
             assert readiness.is_ready == ("confirm" in past and "end" not in past), past
         at = events.index

@@ -50,6 +50,10 @@ class ClusterClock:
         bound = self._node.core.latest_cluster_time()
         return self._extrapolate() if bound is None else max(bound, self._applier.time)
 
+    def elsewhere(self) -> int:
+        """Return the time that the other members have reached if they continue without this one."""
+        return max(self.latest(), self._applier.time + round(self.idle_seconds() * NANOSECONDS))
+
     def _extrapolate(self) -> int:
         return self._applier.time + round(min(self.idle_seconds(), IDLE_SECONDS) * NANOSECONDS)
 

@@ -164,6 +164,7 @@ class MemberServer:
         self._clock = ClusterClock(self.applier, self.pending, self.node)
         self.cluster_time = self._clock.now
         self.latest_cluster_time = self._clock.latest
+        self.cluster_time_elsewhere = self._clock.elsewhere
         self.timed = self._clock.timed
         self._expiry = Expiry(self.applier, self.pending, self.node, self._clock)
         self.snapshots = MemberSnapshots(

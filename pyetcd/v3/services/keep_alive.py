@@ -13,10 +13,12 @@ from pyetcd.protocol.messages.rpc import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
 )
-from pyetcd.protocol.v2_errors import EtcdError
+from pyetcd.protocol.v2_errors import EtcdError, NotSent
 from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.server.requests.waiters import PermissionsChanged, Result
+from pyetcd.server.serving import NO_LEADER
 from pyetcd.v3.machine.commands import RenewLeases
+from pyetcd.v3.services.leader_check import is_own_client, needs_leader
 from pyetcd.v3.services.renewal_delay import (
     RecentResponses,
     delay_seconds,
@@ -35,6 +37,9 @@ LATE_SECONDS: Final = 0.5
 # The part of its TTL that a lease must have left for an early response. Some clients take any
 # response for a whole TTL, and are better served by an error than by a moment more.
 USEFUL_PART: Final = 1 / 3
+# The time that a lease must have left when its stream is closed, so that its client can still renew
+# it on another member
+FAILOVER_SECONDS: Final = 4
 
 
 class _Batch:
@@ -157,8 +162,13 @@ class KeepAliveService(Service):
             return
         error = self.refusal(result)
         if error is not None:
-            for stream, _ in renewals.values():
-                stream.fail(error)
+            streams = dict.fromkeys([stream for stream, _ in renewals.values()])
+            for stream in streams:
+                if not isinstance(result, NotSent) or stream.must_fail_over():
+                    stream.fail(error)
+            for stream, request in renewals.values():
+                if stream.is_open:
+                    stream.try_renewal(request)
             return
         header = self.header()
         for position, (stream, request) in renewals.items():
@@ -183,19 +193,37 @@ class KeepAlive:
         # The current and the peak number of pending renewals. The client is charged for the peak.
         self._waiting = 0
         self._most_waiting = 0
+        # The IDs of the leases that are waiting for a response, as a set
+        self._leases: dict[int, None] = {}
         # Whether the client has sent all its requests
         self._is_ended = False
-        self._is_open = True
+        self.is_open = True
         # Whether the next renewal can be a background renewal
         self._is_background = is_marked(call)
         self._is_library = not self._is_background and is_known_library(call)
-        service.leader_check.add(call, self.fail, self._is_waiting)
+        service.leader_check.add(call, self.fail, self.must_fail_over)
 
-    def _is_waiting(self) -> bool:
-        return self._waiting > 0
+    def must_fail_over(self) -> bool:
+        """Return whether the pending renewals are better off on another member than waiting here.
+
+        Closing a stream that requires a leader can end all sessions of its client. Such a stream
+        therefore waits for a leader as long as a watch does, if its leases have time for that.
+        """
+        server, leases = self._service.server, self._service.store.leases
+        has_sessions = needs_leader(self._call) and not is_own_client(self._call)
+        if not has_sessions or self._is_ended or not server.reasons((NO_LEADER,)):
+            return self._waiting > 0
+        needed = server.cluster_time_elsewhere() + FAILOVER_SECONDS * NANOSECONDS
+        for lease_id in self._leases:
+            lease = leases.get(lease_id)
+            # An unknown lease may have been granted since this member was cut off.
+            if lease is None or lease.expiration < needed:
+                return True
+        return False
 
     def on_message(self, request: LeaseKeepAliveRequest) -> None:
         self._waiting += 1
+        self._leases[request.ID] = None
         if self._waiting > self._most_waiting:
             self._most_waiting = self._waiting
             charge(self._call, _LONE_RENEWAL_BYTES if self._call.is_patient else RENEWAL_BYTES)
@@ -212,7 +240,7 @@ class KeepAlive:
         """Return whether a renewal is still permitted after its delay. If not, reject it."""
         if not self._is_background or self.may_renew(request):
             return True
-        if self._is_open:
+        if self.is_open:
             self.try_renewal(request)
         return False
 
@@ -228,7 +256,7 @@ class KeepAlive:
         self._end_if_answered()
 
     def on_cancel(self) -> None:
-        self._is_open = False
+        self.is_open = False
         self._service.leader_check.remove(self._call)
         if self._waiting:
             # A delay would now only prolong the lease of a client that may have crashed.
@@ -236,16 +264,17 @@ class KeepAlive:
 
     def answer(self, response: LeaseKeepAliveResponse) -> None:
         self._waiting -= 1
+        self._leases.pop(response.ID, None)
         if self._is_library:
             self._is_background = True
             self._service.recent.add(self._address, self._service.server.loop_time())
         self._service.note_holder(response.ID, self._user, self._address)
-        if self._is_open:
+        if self.is_open:
             self._call.send(response)
             self._end_if_answered()
 
     def fail(self, error: V3Error) -> None:
-        if self._is_open:
+        if self.is_open:
             self.on_cancel()
             self._call.fail(error)
 

@@ -17,7 +17,7 @@ from pyetcd.v3.transport.call import Call
 # but clients must not pay for that with their streams.
 NEW_CALL_TIMEOUTS: Final = 2
 STREAM_TIMEOUTS: Final = 5
-# A stream with a pending renewal is closed sooner, because its lease depends on the failover.
+# A stream can be closed this soon if a lease depends on the failover.
 URGENT_STREAM_TIMEOUTS: Final = 3
 # A shorter election timeout counts as this, because outages are measured in quarters of a second.
 _MIN_TIMEOUT_SECONDS: Final = 0.5
@@ -37,10 +37,10 @@ class LeaderCheck:
         """Raise V3Error if the call needs a leader and there is none.
 
         gRPC libraries wait for a short election, since the login that precedes a stream must not
-        fail either. Our own clients send no user agent, and gain from trying another member first.
+        fail either.
         """
         if needs_leader(call):
-            self._require_leader(may_wait=call.metadata("user-agent") != "")
+            self._require_leader(may_wait=not is_own_client(call))
 
     def add(
         self, call: Call, fail: Callable[[V3Error], None], is_urgent: Callable[[], bool] = bool
@@ -73,3 +73,8 @@ class LeaderCheck:
 
 def needs_leader(call: Call) -> bool:
     return call.metadata("hasleader") == "true"
+
+
+def is_own_client(call: Call) -> bool:
+    """Our own clients send no user agent, and gain from trying another member before they wait."""
+    return call.metadata("user-agent") == ""

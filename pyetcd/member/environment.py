@@ -57,6 +57,8 @@ class Environment(NamedTuple):
     work_clock: Callable[[], float] = time.perf_counter
     # Called at each stage of the start, with a function that says what the member is waiting for.
     on_stage: Callable[[Callable[[], str]], None] = lambda explain: None
+    # See `raft.CoreConfig`.
+    election_pause_seconds: float = 1.0
 
 
 PRODUCTION: Final = Environment()

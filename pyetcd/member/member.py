@@ -121,7 +121,7 @@ class RunningMember:
                 network=environment.peer_network or PeerNetwork(certificates.peers),
             )
             self._node = environment.create_node(
-                _core_config(config, identity.member_id),
+                _core_config(config, identity.member_id, environment),
                 recovered,
                 disk,
                 CountedTransport(environment.wrap_transport(self._transport), server.traffic),
@@ -471,10 +471,11 @@ async def _take_over_if_needed(config: Config, environment: Environment) -> None
         await asyncio.to_thread(take_over, config, memory)
 
 
-def _core_config(config: Config, member_id: int) -> raft.CoreConfig:
+def _core_config(config: Config, member_id: int, environment: Environment) -> raft.CoreConfig:
     return raft.CoreConfig(
         member_id,
         election_ticks=config.election_ticks * TICKS_PER_HEARTBEAT,
         heartbeat_ticks=TICKS_PER_HEARTBEAT,
         tick_seconds=config.heartbeat_milliseconds / 1000 / TICKS_PER_HEARTBEAT,
+        election_pause_seconds=environment.election_pause_seconds,
     )

@@ -126,6 +126,8 @@ class InProcess:
         environment = Environment(
             files=self._files,
             clock=self._clock,
+            # A pause would swallow a part of the next `advance`.
+            election_pause_seconds=0.0,
             wall_clock=wall_clock,
             wrap_transport=self._network.wrap,
             states=self._add_resetting,

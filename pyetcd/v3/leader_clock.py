@@ -17,7 +17,7 @@ _COMMAND_VERSION: Final = version_of(SetClock(0, 0))
 
 
 class LeaderClock:
-    """Proposes `SetClock` at the start of each term and whenever the wall clock jumps."""
+    """Proposes `SetClock` at the start of each term, and when timestamps would become wrong."""
 
     def __init__(self, server: MemberServer, state: V3State) -> None:
         self._server = server
@@ -31,6 +31,8 @@ class LeaderClock:
         # The index of the last `SetClock`, and the drift when it was applied
         self._set_index = 0
         self._set_drift = 0
+        # Whether the last `SetClock` was proposed during the pause after the election
+        self._is_provisional = False
 
     def start(self) -> None:
         """Periodically compare the wall clock with cluster time."""
@@ -58,16 +60,24 @@ class LeaderClock:
         if server.cluster.command_version < _COMMAND_VERSION:
             return
         if self._is_set and self._state.revision_times.offset is not None:
-            jump = self._drift()
-            # On a slow disk, cluster time stands still for every `SetClock` too. That drift can
-            # wait for the next write, or an idle leader would set its clock forever.
-            if server.node.core.log.last_index == self._set_index:
-                jump -= self._set_drift
-            if abs(jump) < _JUMP_NANOSECONDS:
+            if not self._is_outdated():
                 return
             self._since = self._state.store.revision
         self._is_waiting = True
+        self._is_provisional = server.node.core.is_in_election_pause()
         server.propose(SetClock(server.wall_clock(), self._since), self._on_set)
+
+    def _is_outdated(self) -> bool:
+        core, drift = self._server.node.core, self._drift()
+        if self._is_provisional:
+            # Timestamps are whole seconds, so during the pause they stay right until the next one.
+            now = self._server.wall_clock()
+            return not core.is_in_election_pause() or (now - drift) // SECOND != now // SECOND
+        # On a slow disk, cluster time stands still for every `SetClock` too. That drift can wait
+        # for the next write, or an idle leader would set its clock forever.
+        if core.log.last_index == self._set_index:
+            drift -= self._set_drift
+        return abs(drift) >= _JUMP_NANOSECONDS
 
     def _drift(self) -> int:
         offset = self._state.revision_times.offset or 0

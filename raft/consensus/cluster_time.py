@@ -3,7 +3,8 @@
 The leader stamps each entry with the cluster time. A new leader takes the last timestamp in its log
 and adds the time elapsed on its own monotonic clock. As a result, cluster time never runs faster
 than real time, and does not depend on wall clocks. It stands still while there is no leader, and
-while the leader cannot commit, because no client can renew anything then.
+while the leader cannot commit, because no client can renew anything then. It can also stand
+still at the start of a term; see `CoreConfig.election_pause_seconds`.
 """
 
 from collections.abc import Callable
@@ -22,18 +23,22 @@ class ClusterTime:
       1. The time never decreases, even if `clock` does, and never runs faster than `clock`.
     """
 
-    __slots__ = ("_clock", "_longest_step", "_now", "_read_at", "is_paused")
+    __slots__ = ("_clock", "_longest_step", "_now", "_read_at", "is_paused", "pause_left")
 
-    def __init__(self, last_stamp: int, clock: Callable[[], int], longest_step: int) -> None:
+    def __init__(
+        self, last_stamp: int, clock: Callable[[], int], longest_step: int, pause: int = 0
+    ) -> None:
         """Start at `last_stamp`, and advance by at most `longest_step` at a time.
 
-        `clock` returns monotonic nanoseconds.
+        `clock` returns monotonic nanoseconds, of which the first `pause` do not count.
         """
         self._clock = clock
         self._longest_step = longest_step
         self._now = last_stamp
         self._read_at = clock()
         self.is_paused = False
+        # The rest of the initial pause, as of the last `advance`
+        self.pause_left = pause
 
     def advance(self) -> int:
         """Add the time elapsed since the last call, and return the cluster time.
@@ -43,8 +48,11 @@ class ClusterTime:
         expire before their clients, which may have been suspended too, could refresh them.
         """
         moment = self._clock()
+        elapsed = max(moment - self._read_at, 0)
+        skipped = min(elapsed, self.pause_left)
+        self.pause_left -= skipped
         if not self.is_paused:
-            step = min(max(moment - self._read_at, 0), self._longest_step)
+            step = min(elapsed - skipped, self._longest_step)
             self._now = min(self._now + step, LAST_TIME)
         self._read_at = moment
         return self._now

@@ -1,6 +1,7 @@
 """Settings for the consensus core."""
 
 from dataclasses import dataclass
+from math import inf
 
 
 @dataclass(slots=True)
@@ -60,6 +61,10 @@ class CoreConfig:
     # goes unnoticed until there are entries to write, or until `Core.probe_disks` is called.
     probe_disk: bool = False
 
+    # How long cluster time stands still after an election. Clients that know only the failed leader
+    # get this much longer to renew their leases, but so do clients that have crashed.
+    election_pause_seconds: float = 0.0
+
     def ticks_in(self, seconds: float) -> int:
         """Convert a duration to the nearest whole number of ticks, with a minimum of one."""
         return max(1, round(seconds / self.tick_seconds))
@@ -74,6 +79,11 @@ class CoreConfig:
         for name in (*positive, "max_apply_bytes"):
             if getattr(self, name) < 1:
                 raise ValueError(f"{name} must be at least 1, not {getattr(self, name)}")
+        if not 0 <= self.election_pause_seconds < inf:
+            raise ValueError(
+                "election_pause_seconds must be finite and at least 0, "
+                f"not {self.election_pause_seconds}"
+            )
         if self.election_ticks <= self.heartbeat_ticks:
             raise ValueError(
                 f"election_ticks {self.election_ticks} must exceed "

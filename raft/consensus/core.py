@@ -257,6 +257,11 @@ class Core:
         role = self._elections.role
         return role.cluster_time() if isinstance(role, Leader) else self.log.last_time
 
+    def is_in_election_pause(self) -> bool:
+        """Return whether this server leads, and `election_pause_seconds` still holds its time."""
+        role = self._elections.role
+        return isinstance(role, Leader) and role.is_in_election_pause()
+
     def latest_cluster_time(self) -> int | None:
         """Return a time that cluster time has not passed yet; see `TimeBound`.
 

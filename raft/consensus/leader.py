@@ -9,6 +9,7 @@ receives an AppendResponse from itself, and only then does its copy count toward
 `Elections` checks the term of each message before it gets here, and responds to vote requests.
 """
 
+from bisect import bisect_left
 from typing import Final, assert_never
 
 from raft.consensus.cluster_time import PAUSE_SECONDS, ClusterTime
@@ -119,7 +120,9 @@ class Leader:
         # Without waiting for the no-op, two leaders could commit different changes with quorums
         # that do not overlap (thesis 4.1, as corrected on the raft-dev mailing list in 2015).
         self.pending_config_index = self.noop_index
-        self._time = ClusterTime(log.last_time, state.clock, state.config.election_nanoseconds)
+        self._time = ClusterTime(
+            log.last_time, state.clock, state.config.election_nanoseconds, _election_pause(state)
+        )
         self._append_entry(NOOP, b"")
         self.uncommitted_bytes = log.size_since(log.commit_index)
         self.reads = ReadQueue()
@@ -142,6 +145,10 @@ class Leader:
 
     def cluster_time(self) -> int:
         return self._time.advance()
+
+    def is_in_election_pause(self) -> bool:
+        self._time.advance()
+        return self._time.pause_left > 0
 
     # ------------------------------------------------------------------------------- inputs
 
@@ -666,3 +673,16 @@ class Leader:
         """Return False if `check_quorum` is on and no quorum responded for an election timeout."""
         state = self.state
         return has_quorum(state.configuration, self._presumed_up()) or not state.config.check_quorum
+
+
+def _election_pause(state: State) -> int:
+    """Return the nanoseconds for which a new leader's cluster time stands still."""
+    if state.is_only_voter:
+        return 0  # Its time has already stood still for as long as no client could reach it.
+    log, pause = state.log, round(state.config.election_pause_seconds * 1e9)
+    if log.base.term == log.last_term:
+        return pause  # The previous term was long enough for its start to be compacted.
+    # Pause no longer than the previous term has advanced the time. Otherwise, nothing would expire
+    # during a series of quick elections.
+    first = bisect_left(range(log.last_index), log.last_term, log.first_index, key=log.term)
+    return min(pause, log.last_time - log.time(first))

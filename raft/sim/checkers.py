@@ -58,6 +58,8 @@ class Facts:
         self._times: dict[EntryID, tuple[int, int]] = {}
         # When each leader was last seen with an entry that was slow to commit, or without space
         self._stalled_at: dict[int, int] = {}
+        # For each term, when the pause after its election must be over
+        self._resumes_at: dict[int, int] = {}
         # For Election Safety: the leader of each term, and the vote cast by each (voter, term).
         self.leaders: dict[int, int] = {}
         self.votes: dict[tuple[int, int], int] = {}
@@ -164,14 +166,16 @@ class Facts:
 
     def _see_times(self, first_index: int, core: Core) -> None:
         """Check that cluster time keeps pace with real time in a leader's new entries."""
-        log, now = core.log, self._clock()
+        log, now, config = core.log, self._clock(), core._state.config
+        pause = round(config.election_pause_seconds * 1e9)
+        resumes_at = self._resumes_at.setdefault(core.term, now + pause)
         for raft_index in range(first_index, log.last_index + 1):
             before = EntryID(raft_index - 1, log.term(raft_index - 1))
             before_time, before_at = self._times.get(before, (log.time(raft_index - 1), 0))
             time, most = log.time(raft_index), now - before_at
             # The lower bound is loose, because cluster time may fall behind after a pause and does
             # not advance while there is no leader, or none that can commit.
-            least = min(most, core._state.config.election_nanoseconds)
+            least = min(most, max(now - resumes_at, 0), config.election_nanoseconds)
             may_pause = self._stalled_at.get(core.server_id, -1) >= before_at
             if (
                 not (0 if may_pause or before.term != core.term else least)

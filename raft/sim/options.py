@@ -87,6 +87,8 @@ class Options:
     # Operator actions.
     change_seconds: float = 0.0
     transfer_seconds: float = 0.0
+    # How long cluster time stands still after an election.
+    election_pause_us: int = SECOND
 
     @property
     def fault_us(self) -> int:

@@ -156,4 +156,5 @@ class SimulatedServer:
             pre_vote=options.pre_vote,
             check_quorum=options.check_quorum,
             probe_disk=options.probe_disk,
+            election_pause_seconds=options.election_pause_us / SECOND,
         )

@@ -18,7 +18,8 @@ from pyetcd.v3.machine.runs import Runs
 
 # How many timestamps of compacted revisions are kept, so that old keys and locks can show their age
 MAX_OLD_TIMES: Final = 10_000
-# How many clocks are kept (one per leader or stall). Earlier revisions have no timestamp.
+# How many clocks are kept (up to three per leader, and one per stall). Earlier revisions have no
+# timestamp.
 _MAX_CLOCKS: Final = 1000
 # The size of the author list above which compaction drops authors with no retained revisions
 _MAX_USERS: Final = 1000

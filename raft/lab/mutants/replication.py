@@ -107,7 +107,7 @@ def apply_entries_before_commit(_: Any, log: Log, max_bytes: int) -> list[Entry]
 
 @replaces(RAFT, ClusterTime, "__init__")
 def begin_cluster_time_anew(
-    init: Any, time: ClusterTime, _last_stamp: int, clock: Any, longest_step: int
+    init: Any, time: ClusterTime, _last_stamp: int, clock: Any, *limits: int
 ) -> None:
     """A new leader continues from the cluster time of the last entry."""
-    init(time, clock(), clock, longest_step)
+    init(time, clock(), clock, *limits)

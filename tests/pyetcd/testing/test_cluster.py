@@ -75,6 +75,15 @@ def test_cluster_can_be_reset_and_its_time_advanced(cluster: Cluster) -> None:
     assert follower.client.get("k") is None
 
 
+def test_time_advances_in_full_right_after_an_election(cluster: Cluster) -> None:
+    cluster.advance(5)
+    follower = cluster.followers[0]
+    cluster.leader.kill()
+    put_for(follower, "k", ttl=5)
+    cluster.advance(5)
+    assert follower.client.get("k") is None
+
+
 def test_injected_faults_drop_responses_and_change_the_leader(cluster: Cluster) -> None:
     first = cluster.leader
     cluster.inject_faults(seed=1)

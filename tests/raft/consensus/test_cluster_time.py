@@ -10,8 +10,10 @@ from raft.messages import (
     AppendResponse,
     Heartbeat,
     HeartbeatResponse,
+    PreVoteResponse,
     ReadIndex,
     ReadIndexResponse,
+    VoteResponse,
 )
 from raft.storage.recovery import LogImage, Unrecoverable, recover
 from raft.types import LAST_TIME, NORMAL, Configuration, Entry, HardState, SnapshotMeta
@@ -80,6 +82,44 @@ def test_time_stands_still_until_the_leader_commits_again() -> None:
     leader.receive(2, AppendResponse(leader.core.log.last_index))
     leader.tick(8)
     assert leader.core.cluster_time() == began + 14 * SECOND // 10
+
+
+@pytest.mark.parametrize(
+    ("options", "term_ticks", "is_compacted", "pause_ticks"),
+    [
+        ({}, 50, False, 0),
+        ({"election_pause_seconds": 1}, 50, False, 10),
+        ({"election_pause_seconds": 1}, 50, True, 10),
+        ({"election_pause_seconds": 1}, 3, False, 3),
+        ({"election_pause_seconds": 1}, 0, False, 0),
+    ],
+)
+def test_pause_after_an_election_is_no_longer_than_the_previous_term(
+    options: dict[str, int], term_ticks: int, is_compacted: bool, pause_ticks: int
+) -> None:
+    server, tick = make_server(1, **options), SECOND // 10
+    ended = 7 * SECOND + term_ticks * tick
+    entries = [Entry(2, 2, NORMAL, b"x", 7 * SECOND), Entry(3, 2, NORMAL, b"y", ended)]
+    server.receive(2, Append(1, 1, 3, entries), term=2)
+    if is_compacted:
+        server.compact(server.save_snapshot().index)
+    server.do(lambda core: core.campaign())
+    for response in (PreVoteResponse(True), VoteResponse(True), AppendResponse(4)):
+        server.receive(3, response, term=3)
+    for ticks in range(15):
+        assert server.core.is_in_election_pause() == (ticks < pause_ticks)
+        assert server.core.cluster_time() == ended + max(ticks - pause_ticks, 0) * tick
+        server.tick()
+
+
+def test_sole_voter_does_not_pause_after_a_restart() -> None:
+    leader = make_leader(voters=(1,), election_pause_seconds=1)
+    leader.tick(30)
+    leader.do(lambda core: core.propose(b"x"))
+    restarted = LabServer(leader.config, leader.disk, 99, leader.core._state.logger, leader.fetch)
+    restarted.run()
+    restarted.tick()
+    assert (restarted.core.role, restarted.core.is_in_election_pause()) == ("leader", False)
 
 
 def test_bound_counts_from_when_the_confirmed_read_began() -> None:

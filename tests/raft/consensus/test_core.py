@@ -45,6 +45,7 @@ def start(recovered: Recovered, logger: logging.Logger = QUIET, **options: int) 
         ({"server_id": 0}, "server_id must be at least 1"),
         ({"election_ticks": 1}, "election_ticks 1 must exceed"),
         ({"max_inflight_bytes": 5}, "max_inflight_bytes 5 is below"),
+        ({"election_pause_seconds": -1}, "election_pause_seconds must be finite and at least 0"),
     ],
 )
 def test_config_rejects_impossible_values(settings: dict[str, int], problem: str) -> None:

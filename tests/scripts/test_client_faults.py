@@ -80,6 +80,11 @@ def test_cell_is_worse_only_beyond_the_spread_of_etcd(name, ours, theirs, is_wor
     assert bool(cell.regressions()) == is_worse
 
 
+def test_failed_requests_are_judged_for_a_patient_client():
+    rounds = [Outcome(failed_requests=1)], [Outcome()]
+    assert Cell(*rounds, is_patient=True).regressions() == ["failed requests [1], on etcd [0]"]
+
+
 def test_watch_that_ends_on_both_servers_is_not_worse_in_a_longer_trial():
     ours, theirs = ([Outcome(watch_pause=seconds, ended_watches=1)] for seconds in (25, 22))
     assert not Cell(ours, theirs).regressions()

@@ -10,7 +10,7 @@ from multiprocessing.pool import ThreadPool
 from pathlib import Path
 from typing import Final
 
-from scripts.bench.client_faults.libraries import BUILD, LIBRARIES, Library
+from scripts.bench.client_faults.libraries import BUILD, GO_DRIVER, LIBRARIES, Library
 from scripts.bench.client_faults.report import Cell, render
 from scripts.bench.client_faults.trial import Trial
 from scripts.bench.options import etcd_program, positive
@@ -71,7 +71,11 @@ def compare(faults: list[str], options: argparse.Namespace) -> bool:
         if due and not options.report:
             _prepare(libraries)
             _run(due, options.jobs)
-        cells = {(fault, library.name): Cell([], []) for fault in faults for library in libraries}
+        cells = {
+            (fault, library.name): Cell([], [], library.is_patient)
+            for fault in faults
+            for library in libraries
+        }
         for trial in trials:
             for name, outcome in trial.outcomes().items():
                 cell = cells[trial.fault, name]
@@ -104,7 +108,7 @@ def _prepare(libraries: list[Library]) -> None:
         raise CannotRun(f"their setup {reason}")
     if missing := [library.name for library in libraries if not library.is_installed()]:
         raise CannotRun(f"`make drivers` has not installed {', '.join(missing)}")
-    if LIBRARIES["Go"] in libraries:
+    if any(GO_DRIVER in library.command for library in libraries):
         try:
             go_programs.build("driver", BUILD)
         except go_programs.CannotBuild as error:

@@ -33,10 +33,21 @@ def restart_in_turn(testbed: Testbed, seconds: float) -> None:
         testbed.call(member, "kv/range", key="AA==")
 
 
-def freeze_leader(testbed: Testbed, seconds: float) -> None:
-    testbed.members[0].stop()
+def start_cold(testbed: Testbed, seconds: float) -> None:
+    """Kill all members, and bring one of them back long before the others."""
+    for member in reversed(testbed.members):
+        member.kill()
+    testbed.members[0].start()
+    testbed.bring_back(testbed.members[1:], seconds)
+
+
+def freeze(testbed: Testbed, seconds: float, count: int) -> None:
+    victims = testbed.members[:count]
+    for member in victims:
+        member.stop()
     time.sleep(seconds)
-    testbed.members[0].cont()
+    for member in victims:
+        member.cont()
 
 
 def cut(testbed: Testbed, seconds: float, member: int, peers: list[int]) -> None:
@@ -69,7 +80,7 @@ class Fault(NamedTuple):
     """A row of the table."""
 
     title: str
-    seconds: int
+    seconds: float
     inject: Callable[[Testbed, float], None]
 
     @property
@@ -79,12 +90,15 @@ class Fault(NamedTuple):
 
 FAULTS: Final = (
     Fault("leader killed", 3, partial(kill, count=1)),
-    Fault("leader frozen", 8, freeze_leader),
+    Fault("leader frozen", 8, partial(freeze, count=1)),
     # Long enough for the member to notice, and for Patroni to retry for ten seconds after that
     Fault("leader cut off", 18, partial(cut, member=0, peers=[1, 2])),
     Fault("follower cut off", 18, partial(cut, member=1, peers=[0, 2])),
     Fault("rolling restart", 2, restart_in_turn),
     Fault("quorum lost", 5, partial(kill, count=2)),
+    # Just short of the time after which etcd closes the streams that require a leader
+    Fault("quorum frozen", 3.5, partial(freeze, count=2)),
+    Fault("staggered cold start", 8, start_cold),
     Fault("cut link", 12, partial(cut, member=0, peers=[1])),
     # Long enough for a write to time out and be logged, and for a lease to expire after that
     Fault("all disks stall", 20, stall_disks),

@@ -14,6 +14,7 @@ from scripts.harness.processes import wait_for
 
 ROOT: Final = Path(__file__).parents[3]
 BUILD: Final = ROOT / "build/drivers"
+GO_DRIVER: Final = f"{BUILD}/driver"
 _PACKAGE: Final = "scripts.bench.client_faults.drivers"
 
 
@@ -31,6 +32,8 @@ class Library(NamedTuple):
     can_be_secure: bool = True
     # Whether it watches `KEY` and attaches keys to its leases
     uses_key: bool = True
+    # Whether its deadline outlasts every fault
+    is_patient: bool = False
 
     def is_installed(self) -> bool:
         return not self.folder or (BUILD / self.folder / "installed.stamp").exists()
@@ -58,7 +61,10 @@ _JAVA: Final = [
 LIBRARIES: Final = {
     library.name: library
     for library in (
-        Library("Go", [f"{BUILD}/driver"]),
+        Library("Go", [GO_DRIVER]),
+        Library(
+            "patient Go", [GO_DRIVER, "-timeout=60s", "-ttl=15", "-require-leader"], is_patient=True
+        ),
         Library("jetcd", [*_JAVA, "-cp", f"{BUILD}/java/*", "Driver"], "java"),
         Library("Node", ["node", f"{BUILD}/node/driver.js"], "node"),
         Library("aetcd", _python("newest", "aetcd_driver"), "newest", can_be_secure=False),

@@ -17,6 +17,9 @@ RULES: Final = {
     "ended_watches": (mean, 0),
     "missed_events": (mean, 0),
 }
+# A client that is willing to wait for the end of the fault should not get errors instead. The
+# median ignores a write that happens to be in flight when its member is killed.
+PATIENT_RULES: Final = RULES | {"failed_requests": (median, 0)}
 LETTERS: Final = {
     "lost_leases": "L",
     "ended_watches": "W",
@@ -30,11 +33,12 @@ class Cell(NamedTuple):
 
     pyetcd: list[Outcome]
     etcd: list[Outcome]
+    is_patient: bool = False
 
     def regressions(self) -> list[str]:
         """Describe each outcome that is worse than on etcd, beyond the spread of etcd's rounds."""
         found = []
-        for name, (combine, tolerance) in RULES.items():
+        for name, (combine, tolerance) in (PATIENT_RULES if self.is_patient else RULES).items():
             if name == "watch_pause" and any(_figures(self.etcd, "ended_watches")):
                 continue  # That pause has no end, so its figure is only the length of the trial.
             ours, theirs = _figures(self.pyetcd, name), _figures(self.etcd, name)

@@ -22,7 +22,7 @@ from scripts.bench.client_faults.testbed import Disturbed, Testbed
 
 # The load before the fault, by round. Five rounds cover the interval between two renewals evenly.
 LEAD_SECONDS: Final = (3.7, 5.0, 2.3, 4.3, 3.0)
-# Longer than the TTL, so that a lease expires if the fault has stopped its renewals
+# With the fault, at least the longest TTL, so that a lease whose renewals have stopped is lost
 RECOVERY_SECONDS: Final = 12.0
 MAX_DELAY_SECONDS: Final = 2.0
 LAST_EVENT_SECONDS: Final = 1.0

@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"log"
@@ -13,16 +14,15 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-const (
-	ttlSeconds = 10
-	timeout    = 5 * time.Second
-	interval   = 500 * time.Millisecond
-)
+const interval = 500 * time.Millisecond
 
 var (
 	background = context.Background()
-	urls       = os.Args[1:]
 	key        = os.Getenv("KEY")
+
+	ttlSeconds    = flag.Int64("ttl", 10, "the TTL of the leases, in seconds")
+	timeout       = flag.Duration("timeout", 5*time.Second, "the deadline of each request")
+	requireLeader = flag.Bool("require-leader", false, "renew the leases with WithRequireLeader")
 )
 
 type driver struct {
@@ -58,9 +58,13 @@ func (d driver) follow(watch clientv3.WatchChan) {
 }
 
 func (d driver) holdLease() {
-	lease := must(d.Grant(background, ttlSeconds)).ID
+	lease := must(d.Grant(background, *ttlSeconds)).ID
 	must(d.Put(background, fmt.Sprintf("%s/%d", key, d.number), "x", clientv3.WithLease(lease)))
-	renewals := must(d.KeepAlive(background, lease))
+	ctx := background
+	if *requireLeader {
+		ctx = clientv3.WithRequireLeader(ctx)
+	}
+	renewals := must(d.KeepAlive(ctx, lease))
 	<-renewals
 	go func() {
 		for range renewals {
@@ -70,7 +74,7 @@ func (d driver) holdLease() {
 }
 
 func (d driver) request(name string, operation clientv3.Op) {
-	ctx, cancel := context.WithTimeout(background, timeout)
+	ctx, cancel := context.WithTimeout(background, *timeout)
 	defer cancel()
 	fmt.Println(d.number, "request", name)
 	if _, err := d.Do(ctx, operation); err != nil {
@@ -86,7 +90,7 @@ func (d driver) run() {
 	must(io.ReadAll(os.Stdin))
 	d.holdLease()
 	// Only now, so that both streams start on this client's member.
-	d.SetEndpoints(urls...)
+	d.SetEndpoints(flag.Args()...)
 	fmt.Println(d.number, "leased")
 	for {
 		d.request("put", clientv3.OpPut(key, "x"))
@@ -96,7 +100,8 @@ func (d driver) run() {
 }
 
 func main() {
-	for number, url := range urls {
+	flag.Parse()
+	for number, url := range flag.Args() {
 		go driver{connect(url), number}.run()
 	}
 	select {}

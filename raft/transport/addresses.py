@@ -10,6 +10,7 @@ import os
 import socket
 import stat
 import sys
+from contextlib import suppress
 from ssl import SSLError
 from typing import Final
 from urllib.parse import urlsplit
@@ -100,16 +101,48 @@ def bind_tcp(host: str, port: int) -> socket.socket:
     return _bind(family, address, what)
 
 
+class _UnixSocket(socket.socket):
+    """A socket that removes its file when it is closed. Its duplicates leave the file alone."""
+
+    # The file's path and status, and the ID of the process that has created it
+    _file: tuple[str, os.stat_result, int] | None = None
+
+    def own_file(self, path: str) -> None:
+        with suppress(ValueError):  # An abstract socket has no file.
+            self._file = os.path.realpath(path), os.stat(path), os.getpid()
+
+    def close(self) -> None:
+        self._remove_file()
+        super().close()
+
+    def detach(self) -> int:
+        """Give up the descriptor, which is how uvloop closes a server's socket."""
+        self._remove_file()
+        return super().detach()
+
+    def _remove_file(self) -> None:
+        if self._file is not None:
+            (path, created, process), self._file = self._file, None
+            with suppress(OSError):
+                # Another process may have replaced the file.
+                if process == os.getpid() and os.path.samestat(os.stat(path), created):
+                    os.unlink(path)
+
+
 def bind_unix(path: str) -> socket.socket:
-    """Bind a Unix socket, replacing a stale one. Raises an OSError that names the path."""
+    """Bind a Unix socket, replacing a stale one. Closing it removes the file.
+
+    Raises an OSError that names the path.
+    """
     what = f"listen unix {path}"
     if sys.platform == "win32":
         raise OSError(f"{what}: Python has no unix sockets on Windows")
-    bound = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    bound = _UnixSocket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         if os.path.exists(path) and _is_replaceable(path):
             os.unlink(path)
         bound.bind(path)
+        bound.own_file(path)
     except OSError as error:
         bound.close()
         raise describe(error, f"{what}: bind") from error

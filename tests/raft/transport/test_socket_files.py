@@ -1,0 +1,40 @@
+"""The file of a Unix socket disappears when its server stops, but no sooner."""
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+import uvloop
+
+from raft.transport.addresses import bind_unix, close_ports
+from raft.transport.network import Tcp
+
+
+@pytest.fixture
+def path(tmp_path, monkeypatch) -> Path:
+    monkeypatch.chdir(tmp_path)  # The absolute path may be too long for a socket.
+    return tmp_path / "socket"
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_file_is_removed_when_the_server_closes(path, monkeypatch, run):
+    async def serve() -> None:
+        bound = Tcp().bind("./socket", 0)
+        monkeypatch.chdir(path.parent.parent)
+        server = await Tcp().serve(bound, asyncio.Protocol, tls=None, handshake_seconds=1)
+        bound.dup().close()
+        assert path.exists()
+        await close_ports([server])
+        assert not path.exists()
+
+    run(serve())
+
+
+def test_file_of_a_successor_or_of_the_parent_process_is_kept(path, monkeypatch):
+    with bind_unix("./socket"):
+        successor = bind_unix("./socket")
+    with monkeypatch.context() as child:
+        child.setattr(os, "getpid", lambda: 0)
+        successor.close()
+    assert path.exists()

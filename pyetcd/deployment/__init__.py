@@ -13,6 +13,7 @@ credentials.py   the certificates, CA bundles and revocation lists in each folde
 authority.py     certificate authorities, and the certificates that they issue
 ledger.py        the record of all certificates, and of who has had them
 history.py       stores that record so that no merge loses any of it
+committed.py     recovers what reverts and resets have taken out of it
 inventory.py     describes that record to the user
 revocation.py    the lists of revoked certificates
 rotation.py      the stages in which the CAs are replaced

@@ -338,11 +338,12 @@ def _remove(cluster: ClusterFolder, name: str) -> Iterator[str]:
 
 def _revoke(cluster: ClusterFolder, name: str) -> Iterator[str]:
     folder = cluster.find_folder(name)
-    earlier = cluster.credentials.revoked()
+    holder, earlier = cluster.name_of(folder), cluster.credentials.revoked()
+    ending = ", but there may be others." if cluster.credentials.ledger.committed.problem else "."
     if count := len({record.serial for record in cluster.revoke(folder) if record not in earlier}):
-        yield f"Revoked {count} certificate{'s' * (count != 1)} of {cluster.name_of(folder)}."
+        yield f"Revoked {count} certificate{'s' * (count != 1)} of {holder}{ending}"
     else:
-        yield f"All certificates of {cluster.name_of(folder)} are already revoked in the folder."
+        yield f"All certificates of {holder} are already revoked in the folder{ending}"
     step = f"\nTo put that into effect, run `{_apply(cluster)}`, or install the members' folders."
     yield _RELOADED if cluster.is_local else step
     if cluster.is_local and is_in_git(cluster.admin):

@@ -249,7 +249,9 @@ class ClusterFolder:
             raise InitError(f"the name {name!r} is ambiguous; specify {paths_text}")
         if not found:
             names = ", ".join(sorted({*map(self.name_of, known)}))
-            raise InitError(f"there is no client or member {name!r}; the names are {names}")
+            problem = self.credentials.ledger.committed.problem
+            hint = problem and f". {problem} to find those of reverted commits"
+            raise InitError(f"there is no client or member {name!r}; the names are {names}{hint}")
         return found[0]
 
     def name_of(self, folder: Path) -> str:

@@ -1,9 +1,21 @@
-"""Reads earlier versions of the administrator's folder from git. It never changes a repository."""
+"""Reads earlier versions of the administrator's folder from git. It never changes a repository.
+
+Outside a repository, there are no versions. Inside one, the functions may raise GitError.
+"""
 
 import subprocess
 from collections.abc import Sequence
 from io import BytesIO
 from pathlib import Path
+from typing import Final
+
+# HEAD is missing until the first commit.
+_LIST: Final = ("rev-list", "--ignore-missing")
+_WHOLE_HISTORY: Final = ("--full-history", "--topo-order", "--reverse")
+
+
+class GitError(Exception):
+    """Git is missing, or cannot read the repository."""
 
 
 def is_in_git(path: Path) -> bool:
@@ -12,10 +24,24 @@ def is_in_git(path: Path) -> bool:
     return any((folder / ".git").exists() for folder in (resolved, *resolved.parents))
 
 
+def is_shallow(folder: Path) -> bool:
+    return _run(folder, "rev-parse", "--is-shallow-repository").strip() == b"true"
+
+
+def commits(folder: Path, *names: str) -> list[str]:
+    """Return the commits that change some files, from the oldest, including discarded ones.
+
+    A branch counts only once it has been checked out or merged, because it may be a mere proposal.
+    """
+    visited = _run(folder, *_LIST, "--walk-reflogs", "HEAD", "--").decode()
+    found = _run(folder, *_LIST, *_WHOLE_HISTORY, "--stdin", "HEAD", "--", *names, stdin=visited)
+    return found.decode().split()
+
+
 def merges(path: Path) -> list[list[str]]:
     """Return the parents of each merge that affects a file, from the oldest to one in progress."""
-    options = ("--merges", "--parents", "--full-history", "--topo-order", "--reverse")
-    lines = _run(path.parent, "rev-list", *options, "HEAD", "--", path.name).decode().splitlines()
+    options = ("--merges", "--parents", *_WHOLE_HISTORY)
+    lines = _run(path.parent, *_LIST, *options, "HEAD", "--", path.name).decode().splitlines()
     found = [line.split()[1:] for line in lines]
     pending = versions(path, ["MERGE_HEAD", "REBASE_HEAD"])
     return [*found, ["HEAD", *pending]] if pending else found
@@ -35,11 +61,14 @@ def versions(path: Path, revisions: Sequence[str]) -> dict[str, bytes]:
 
 
 def _run(folder: Path, *arguments: str, stdin: str = "") -> bytes:
-    """Return a command's output, which is empty without git, a repository or a commit."""
+    """Return a command's output, which is empty outside a repository."""
     if not is_in_git(folder):
         return b""
     try:
         command = ["git", *arguments]
-        return subprocess.run(command, cwd=folder, input=stdin.encode(), capture_output=True).stdout
-    except OSError:
-        return b""
+        ended = subprocess.run(command, cwd=folder, input=stdin.encode(), capture_output=True)
+    except OSError as error:
+        raise GitError(f"cannot run git: {error.strerror}") from None
+    if ended.returncode:
+        raise GitError(ended.stderr.decode(errors="replace").partition("\n")[0] or "git has failed")
+    return ended.stdout

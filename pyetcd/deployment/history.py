@@ -105,6 +105,14 @@ class History:
                 merged.include(state)
         return [*self.origins][count:]
 
+    def import_discarded(self, state: State) -> None:
+        """Add the certificates of a former state, without making any of them the current one."""
+        for record in state.certificates:
+            if record not in self.origins:
+                own = (other for other in state.certificates if other.holder == record.holder)
+                after = {other.revoked_at for other in own} - {"", record.revoked_at}
+                self.origins[replace(record, revoked_at="")] = Origin(FOUND, 0, after)
+
     def _add(self, fact: object) -> None:
         match fact:
             case {
@@ -134,9 +142,12 @@ class History:
 
 def _merged_versions(admin: Path, identity: str) -> Iterator[list[tuple[State, History]]]:
     """Yield the sides of each merge of this cluster's folder."""
-    merges = git.merges(admin / STATE)
-    revisions = [revision for parents in merges for revision in parents]
-    states, ledgers = (git.versions(admin / name, revisions) for name in (STATE, LEDGER))
+    try:
+        merges = git.merges(admin / STATE)
+        revisions = [revision for parents in merges for revision in parents]
+        states, ledgers = (git.versions(admin / name, revisions) for name in (STATE, LEDGER))
+    except git.GitError:
+        return  # `read_committed` reports it.
     for parents in merges:
         sides = []
         for parent in parents:

@@ -54,3 +54,6 @@ def describe_gap(cluster: ClusterFolder) -> Iterator[str]:
         yield f"\nWarning: certificates that were replaced or deleted up to {day} may not be"
         yield "recorded, because an earlier release or another copy of this folder has issued them."
         yield "Only a CA rotation locks those out: pyetcd init rotate"
+    if problem := credentials.ledger.committed.problem:
+        yield "\nWarning: certificates from reverted commits may be missing here, and stay valid."
+        yield f"{problem}, and then run `pyetcd {'init renew' if cluster.is_local else 'apply'}`."

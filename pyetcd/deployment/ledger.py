@@ -9,11 +9,13 @@ including those that arrive from another copy of the folder later.
 
 import time
 from collections.abc import Callable, Container
+from contextlib import suppress
 from datetime import UTC, date, datetime
 from pathlib import Path
 
 from cryptography import x509
 
+from pyetcd.deployment import InitError
 from pyetcd.deployment.authority import (
     LIFETIME,
     Certificates,
@@ -22,6 +24,7 @@ from pyetcd.deployment.authority import (
     key_id,
     serial_of,
 )
+from pyetcd.deployment.committed import read_committed
 from pyetcd.deployment.draft import Draft, Record
 from pyetcd.deployment.git import is_in_git
 from pyetcd.deployment.history import FOUND, ISSUED, SUPPLIED, History, Origin
@@ -37,6 +40,10 @@ class Ledger:
         self._path = admin / LEDGER
         self._local = admin / LOCAL_LEDGER
         self._history = History().load(draft.read(self._local) or b"", self._local)
+        self.committed = read_committed(admin, draft.state.identity)
+        for line in self.committed.lines:
+            with suppress(InitError):  # Nobody can repair a line in an old commit.
+                self._history.load(line, self._path)
         # A folder that has lost a run's commit is outdated, and `pyetcd apply` must notice that.
         self._history.runs.clear()
         self._history.load(draft.read(self._path) or b"", self._path)
@@ -49,6 +56,8 @@ class Ledger:
             # A rebase hides what an earlier release knew, but only a listed holder was readmitted.
             if record.holder not in listed:
                 history.origins[record].after.clear()
+        for former in self.committed.states:
+            history.import_discarded(former)
         state.runs, state.gaps = [*history.runs], dict(history.gaps)
         issuers = {"", *(key_id(authority).hex() for authority in trusted)}
         usable = [

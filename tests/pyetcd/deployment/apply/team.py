@@ -64,6 +64,16 @@ class Administrator:
                 self._git("rebase", "--continue", check=False)
         self._git("merge-base", "--is-ancestor", "@{upstream}", "HEAD")
 
+    def undo(self, way: str) -> None:
+        """Get rid of the last commit, with "revert" or "reset", and overwrite the shared branch."""
+        self._git(*(("revert", "HEAD") if way == "revert" else ("reset", "--hard", "HEAD^")))
+        self._git("push", "--force")
+
+    def follow(self) -> None:
+        """Replace this clone's branch with the shared one."""
+        self._git("fetch")
+        self._git("reset", "--hard", "@{upstream}")
+
     def push(self) -> None:
         self._git("push")
 

@@ -1,6 +1,7 @@
 """No merge of the folder loses a certificate, weakens a revocation or revokes too much."""
 
 import json
+import shutil
 from contextlib import chdir
 from random import Random
 
@@ -66,10 +67,28 @@ def test_exactly_the_revoked_certificates_stop_working_in_any_sequence(lab: Lab,
             admin.push()
             pushed.update(expected.known[admin])
 
+    def undo(admin: Administrator, way: str, step: int) -> None:
+        """Pull a colleague's new commit, and undo it before any command has seen it."""
+        (colleague,) = {*team} - {admin}
+        for each in (admin, colleague):
+            pull(each, pushes=True)
+        command = random.choice(["renew", f"client guest{step}", "revoke node1"])
+        colleague.init(command)
+        if command == "revoke node1":
+            expected.known[colleague].add(("node1", step))
+        expected.observe(colleague)
+        colleague.push()
+        admin.follow()
+        expected.known[admin] |= expected.known[colleague]
+        admin.undo(way)
+        colleague.follow()
+
     for step in range(25):
         admin, name = random.choice(team), random.choice(["laptop", "laptop", "shop"])
         action = random.choice(["client", "client", "revoke", "renew", "apply", "pull", "push"])
-        if action in ("pull", "push"):
+        if step % 10 == 9:
+            undo(admin, random.choice(["revert", "reset"]), step)
+        elif action in ("pull", "push"):
             pull(admin, pushes=action == "push")
         elif action == "renew":
             admin.init("renew")
@@ -79,6 +98,10 @@ def test_exactly_the_revoked_certificates_stop_working_in_any_sequence(lab: Lab,
             else:
                 assert "run git pull" in result.output
         elif action == "client" and name not in admin.clients():
+            # Keeping one side of a merge can unlist a valid client, whose folder is in the way.
+            old = admin.folder.parent / "clients" / name / "client.pem"
+            if old.exists() and works(lab, old.read_bytes()):
+                shutil.rmtree(old.parent)
             admin.init(f"client {name}")
         else:
             folder = f"clients/{name}" if action == "client" else random.choice(["admin", "node1"])

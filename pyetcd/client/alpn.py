@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from typing import Any, Final
 
 from pyetcd.base.certificates.clients import RenewingContext
+from pyetcd.client.expiry_warning import warn_of_expiry
 from pyetcd.client.forks import PerProcess
 from pyetcd.client.transport import Address
 
@@ -27,6 +28,7 @@ def start_tls(context: ssl.SSLContext, plain: socket.socket, address: Address) -
     except BaseException:
         secure.close()
         raise
+    warn_of_expiry(context, secure)
     return secure
 
 

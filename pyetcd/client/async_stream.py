@@ -29,6 +29,8 @@ class AsyncStream(asyncio.Protocol):
     """Adapts an asyncio connection to `pyetcd.client.http.ByteStream`."""
 
     _transport: asyncio.Transport
+    # None unless the connection was opened with TLS
+    tls_connection: ssl.SSLObject | None = None
 
     def __init__(self, sock: socket.socket | None = None) -> None:
         """Create a stream. Without `sock`, `is_idle` is always false, which prevents reuse."""
@@ -58,6 +60,7 @@ class AsyncStream(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        self.tls_connection = transport.get_extra_info("ssl_object")
 
     def data_received(self, data: bytes) -> None:
         if self._on_data is not None:

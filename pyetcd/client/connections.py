@@ -11,6 +11,7 @@ from pyetcd.base.certificates.clients import system_context
 from pyetcd.client.alpn import Offering
 from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
 from pyetcd.client.exchange import BlockingTransport
+from pyetcd.client.expiry_warning import warn_of_expiry
 from pyetcd.client.forks import Origin
 from pyetcd.client.pool import Pool
 from pyetcd.client.request import Answer, EndpointRequest
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
 
 # How many HTTP/1.1 requests to one endpoint may wait for a response. Each takes a connection.
 MAX_REQUESTS: Final = 32
+# How often the client's certificate is checked, because a connection can stay open for months
+_EXPIRY_CHECK_SECONDS: Final = 86400.0
 
 _UNCLOSED: Final = (
     "a client of etcd was not closed: open it with `async with`, or call `await client.close()`"
@@ -49,6 +52,7 @@ class _LoopPool(Pool[AsyncStream]):
         self._responded_at: dict[str, float] = {}
         # When each of the urgent requests in progress was sent
         self._urgent: list[float] = []
+        self._expiry_check: asyncio.TimerHandle | None = None
 
     @property
     def grpc(self) -> "LoopGrpc":
@@ -67,6 +71,8 @@ class _LoopPool(Pool[AsyncStream]):
 
     def _abort(self) -> list[asyncio.Task[None]]:
         super().abort()
+        if self._expiry_check is not None:
+            self._expiry_check.cancel()
         return [] if self._grpc is None else self._grpc.close()
 
     async def open(
@@ -74,7 +80,16 @@ class _LoopPool(Pool[AsyncStream]):
     ) -> AsyncStream:
         tls = Offering(self._tls or system_context(), address) if address.is_tls else None
         async with asyncio.timeout(seconds):
-            return await open_stream(address, tls, self._resolver, on_accept)
+            stream = await open_stream(address, tls, self._resolver, on_accept)
+        if tls is not None and not self.is_closed:
+            self._check_expiry(stream.tls_connection)
+        return stream
+
+    def _check_expiry(self, connection: ssl.SSLObject | None = None) -> None:
+        warn_of_expiry(self._tls or system_context(), connection)
+        if self._expiry_check is not None:
+            self._expiry_check.cancel()
+        self._expiry_check = self.loop.call_later(_EXPIRY_CHECK_SECONDS, self._check_expiry)
 
     async def exchange(
         self,

@@ -3,8 +3,12 @@
 import sys
 from typing import Final
 
+from pyetcd.base.certificates.advice import HOW_TO_RENEW_CLIENTS
+
 # OpenSSL's verification codes for a self-signed certificate or an unknown issuer.
 _UNKNOWN_AUTHORITY: Final = (18, 19, 20, 21)
+# The code for an expired certificate anywhere in the chain
+_EXPIRED: Final = 10
 # Parts of the explanations below that suggest that the client lacks TLS settings
 _TLS_SYMPTOMS: Final = ("unknown authority", "speaks TLS", "requires a client certificate")
 
@@ -36,6 +40,8 @@ def not_connected(error: Exception, address: tuple[str, int] | str, endpoint: st
         return f"{endpoint} does not speak TLS; use http://"
     if isinstance(error, ConnectionResetError) and not str(error):
         return f"dial {place}: the server closed the connection; if it has no TLS, use http://"
+    if _has_own_expired(error):  # TLS 1.2 reports this during the handshake.
+        return f"dial {place}: {reason_of(error, endpoint)}"
     return f"dial {place}: {untrusted(error) or getattr(error, 'strerror', '') or error}"
 
 
@@ -44,7 +50,14 @@ def untrusted(error: Exception) -> str:
     if getattr(error, "verify_code", 0) in _UNKNOWN_AUTHORITY:
         advice = "specify the CA with --cacert, tls_context(ca_file=...) or etcd3's ca_cert"
         return f"x509: certificate signed by unknown authority; {advice}"
+    if getattr(error, "verify_code", 0) == _EXPIRED:
+        advice = f"renew that of the server or its CA ({HOW_TO_RENEW_CLIENTS})"
+        return f"certificate has expired; {advice}"
     return getattr(error, "verify_message", "")
+
+
+def _has_own_expired(error: Exception) -> bool:
+    return "ALERT_CERTIFICATE_EXPIRED" in str(error)
 
 
 def closed(endpoint: str) -> str:
@@ -79,5 +92,7 @@ def reason_of(error: Exception, endpoint: str) -> str:
         return f"{endpoint} requires a client certificate; {advice}"
     if refuses_certificate(error):
         advice = "use one that is valid and signed by its --trusted-ca-file"
+        if _has_own_expired(error):
+            advice = f"it has expired, so renew it ({HOW_TO_RENEW_CLIENTS})"
         return f"{endpoint} refuses the certificate of this client; {advice}: {text}"
     return text or type(error).__name__

@@ -17,6 +17,7 @@ from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import ClusterClient, connect_directly, find, run_directly
 from pyetcd.ctl.v3.listing import child_name, children
 from pyetcd.ctl.v3.other_api import read_v2_node
+from pyetcd.ctl.v3.quiet import without_warnings
 from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse, SortOrder
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
@@ -64,7 +65,8 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
             return {} if is_v2 else await _others(cluster, usage)
 
     try:
-        found = run_directly(action())
+        with without_warnings("pyetcd.client"):  # They would garble the command line.
+            found = run_directly(action())
     except (Failed, ClientError):
         return []
     # Bash replaces only the text after the last word-break character (listed in COMP_BREAKS).

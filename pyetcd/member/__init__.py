@@ -8,6 +8,7 @@ listeners.py         what each port serves
 pages.py             the table of public pages: health, metrics, debugging and the web UI
 initial_root.py      enables authentication in a new cluster
 known_users.py       whether a starting member can already check permissions
+disk_space.py        notices that the data's disk is about to fill up
 recovery_records.py  tells the audit log of a restore or a forced start
 repairing_member.py  restarts a member whose data turns out to be outdated
 """

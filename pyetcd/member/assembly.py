@@ -20,6 +20,7 @@ from pyetcd.config import AUTO, Config
 from pyetcd.member import bootstrap
 from pyetcd.member.bootstrap.branch_start import BranchStart
 from pyetcd.member.bootstrap.restored_peers import RestoredPeers
+from pyetcd.member.disk_space import DiskSpace
 from pyetcd.member.environment import Environment
 from pyetcd.member.initial_history import InitialHistory
 from pyetcd.member.initial_root import InitialRoot, has_only_initial_root
@@ -191,7 +192,9 @@ def assemble(
             yield gauge("pyetcd_server_unlisted_members", text, succession.unlisted)
 
     health = HealthChecks(server, v3.alarm_names)
-    reporter = Reporter(server, v3.owned_alarms, metrics, open_api=open_api)
+    disk_space = DiskSpace(server, host.storage)
+    stack.callback(disk_space.stop)
+    reporter = Reporter(server, v3.owned_alarms, metrics, open_api, lambda: disk_space.low)
     cluster_health = ClusterHealth(server, reporter, get)
     stack.callback(cluster_health.stop)
     metrics_page = MetricsPage(
@@ -251,6 +254,7 @@ def assemble(
         server.start()
 
     def start_upkeep() -> None:
+        disk_space.start()
         if backups is not None:
             backups.start()
         if succession is not None:

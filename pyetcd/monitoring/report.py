@@ -4,7 +4,7 @@ import json
 import math
 from collections.abc import Callable, Collection
 from dataclasses import asdict, dataclass, field, fields
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.base.system.memory import anonymous_memory
 from pyetcd.config import Config
@@ -22,6 +22,13 @@ OwnedAlarms: TypeAlias = Callable[[], Collection[tuple[str, int]]]
 # The values of `Report.writes`
 WORKING: Final = "working"
 STOPPED: Final = "stopped"
+
+
+class LowDisk(NamedTuple):
+    """A directory with a member's data whose disk is nearly full."""
+
+    directory: str
+    free_bytes: int
 
 
 @dataclass(slots=True)
@@ -62,6 +69,11 @@ class Report:
     machine_memory: int = 0
     # The setting to raise for a larger quota; "" from older releases
     quota_setting: str = ""
+    # Whether a fragmented heap has lowered the quota, which a restart cures
+    is_fragmented: bool = False
+    # The fields of a `LowDisk`, if there is one
+    low_directory: str = ""
+    low_free_bytes: int = 0
     disk_seconds: float = 0.0
     # Whether a write is in progress that may yet turn out to be stalled
     awaits_disk: bool = False
@@ -176,6 +188,7 @@ class Reporter:
     # The source of the status of certificates, backups and both logs
     metrics: Collect
     open_api: Callable[[], str] = str
+    low_disk: Callable[[], LowDisk | None] = lambda: None
 
     def report(self) -> Report:
         server, budget = self.server, self.server.budget
@@ -207,6 +220,7 @@ class Reporter:
         }
         unusable_crls = rows_of("crl_file_unusable")
         disk_seconds = server.node.disk_durations.write_seconds
+        low_disk = self.low_disk() or LowDisk("", 0)
         reasons = server.reasons(REPORT)
         problems = [reason for reason in reasons if reason in (FAILED, NOT_READY, BEHIND)]
         return Report(
@@ -237,6 +251,9 @@ class Reporter:
             memory_limit=budget.memory_limit % UNLIMITED,
             machine_memory=budget.machine_memory,
             quota_setting=budget.limiting_setting,
+            is_fragmented=budget.is_fragmented,
+            low_directory=low_disk.directory,
+            low_free_bytes=low_disk.free_bytes,
             # Also report a stalled disk as slow, because release 1.2 ignores `stalled`.
             disk_seconds=max(disk_seconds, STALL_SECONDS if core.disk_stalled else 0.0),
             awaits_disk=core.awaits_disk,

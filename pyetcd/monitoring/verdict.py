@@ -102,6 +102,8 @@ def judge(own: Report, members: Sequence[Observed], *, is_from_init: bool = Fals
         if member.report is not None:
             found += [*_resource_issues(name, member.report), *_backup_issues(name, member.report)]
             found += _log_issues(name, member.report)
+            if member.report.low_directory and member.id not in quorum.full:
+                found.append(_space_issue(name, member.report))
         issues += [issue._replace(member=name) for issue in found]
     issues += _relay_issues(quorum.links, labels)
     if "NOSPACE" not in newest.alarms:
@@ -212,6 +214,8 @@ def _alarm_issues(newest: Report, members: Sequence[Observed]) -> Iterator[Issue
                 quota = size_text(report.quota_bytes)
                 text += f" {owner.label} has a quota of {quota} and {_memory_text(report)}."
         remedy = _ALARM_REMEDIES.get(alarm, "See `pyetcdctl alarm list`.")
+        if alarm == "NOSPACE" and (names := _fragmented(owners)):
+            remedy = f"{_restart_remedy(names)} The alarm then clears automatically."
         yield Issue(CRITICAL, "alarm", text, remedy, owners[0].label if len(owners) == 1 else "")
 
 
@@ -345,7 +349,18 @@ def _quota_issues(members: Sequence[Observed]) -> Iterator[Issue]:
         names, largest = [name for name, _ in limited], max(share for _, share in limited)
         text = f"The data uses {largest:.0%} of the quota, at which writes stop."
         remedy = f"Delete keys, or raise {setting} on {', '.join(names)}."
+        if {*names} <= {*_fragmented(members)}:
+            remedy = _restart_remedy(names)
         yield Issue(WARNING, "quota", text, remedy, names[0] if len(names) == 1 else "")
+
+
+def _fragmented(members: Sequence[Observed]) -> list[str]:
+    return [member.label for member in members if member.report and member.report.is_fragmented]
+
+
+def _restart_remedy(names: Sequence[str]) -> str:
+    order = ", one at a time," if len(names) > 1 else ""
+    return f"Restart {', '.join(names)}{order} to get the full quota back."
 
 
 def _quota_setting(report: Report) -> str:
@@ -364,7 +379,20 @@ def _memory_text(report: Report) -> str:
     return f"a memory limit of {size_text(report.memory_limit)}"
 
 
+def _space_issue(name: str, report: Report) -> Issue:
+    free = size_text(report.low_free_bytes)
+    text = f"The disk of {name} is nearly full: {report.low_directory} has {free} of space left."
+    return Issue(WARNING, "disk_space", text, "Free some space on it, or enlarge it.")
+
+
 def _memory_issue(name: str, report: Report) -> Issue:
+    if report.is_fragmented:
+        text = (
+            f"The memory of {name} is fragmented: it uses {size_text(report.memory_bytes)} for"
+            f" {size_text(report.data_bytes)} of data, and has lowered its quota to"
+            f" {size_text(report.quota_bytes)}."
+        )
+        return Issue(WARNING, "memory", text, _restart_remedy([name]))
     if report.machine_memory:
         text = (
             f"{name} uses {size_text(report.memory_bytes)} on {_memory_text(report)}, which can"
@@ -378,7 +406,7 @@ def _memory_issue(name: str, report: Report) -> Issue:
 
 
 def _resource_issues(name: str, report: Report) -> Iterator[Issue]:
-    if report.memory_bytes > _MEMORY_SHARE * report.memory_limit > 0:
+    if report.is_fragmented or report.memory_bytes > _MEMORY_SHARE * report.memory_limit > 0:
         yield _memory_issue(name, report)
     if report.is_reload_failing:
         text = f"{name} cannot reload its certificates or CRLs, so it still uses the earlier ones."

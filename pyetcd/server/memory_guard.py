@@ -24,6 +24,8 @@ log = logging.getLogger(__name__)
 # The process is measured whenever data and history have grown by this much, which is too little to
 # endanger the headroom, and spares small writes the cost of a measurement.
 MEASURED_BYTES: Final = 1 << 20
+# The most memory that a freshly started member needs for each byte that its budgets count
+_MAX_OVERHEAD: Final = 1.5
 
 
 class MemoryGuard:
@@ -62,6 +64,8 @@ class MemoryGuard:
         self._measured_at = 0
         # The peak size of data and history since `_recover` last returned memory to the kernel
         self._largest = 0
+        # The same since the start
+        self._peak = 0
 
     def start(self) -> None:
         """Apply the plan, and keep it up to date."""
@@ -186,6 +190,7 @@ class MemoryGuard:
             self._measured_at = min(self._measured_at, total)
             return
         self._measured_at, self._largest = total, max(self._largest, total)
+        self._peak = max(self._peak, total)
         # Skip the measurement during log replay, when the log itself inflates memory usage.
         if self._server.is_ready:
             if (own := self._own_memory()) >= self._mark:
@@ -203,18 +208,33 @@ class MemoryGuard:
         # Overwriting a key needs some free quota, so leave a little even if there is no history.
         held = max(total, self._data_size() + plan.margin // 4)
         self._set_capacity(max(min(fitting, held, self._capacity), plan.margin))
+        self._check_fragmentation(own_memory)
         if budget.quota < quota:
             if plan.machine:
                 usage = "this member uses %d MiB of its machine's memory of %d MiB"
             else:
                 usage = "this member uses %d MiB of its memory limit of %d MiB"
             budget.refusals.warning(
-                usage + ", so it lowers its storage quota to %d MiB: delete keys or raise %s",
+                usage + ", so it lowers its storage quota to %d MiB: %s",
                 own_memory >> 20,
                 (plan.machine or plan.limit) >> 20,
                 budget.quota >> 20,
-                budget.memory_setting,
+                budget.memory_remedy,
             )
+
+    def _check_fragmentation(self, own_memory: int) -> None:
+        """Record whether a restart would raise the quota.
+
+        A few surviving objects can pin the memory of many deleted ones, and Python cannot reuse it
+        for larger values. A process that never held more data would be as large after a restart.
+        """
+        budget, plan = self._budget, self._plan
+        total = self._data_size() + budget.history_size
+        unexplained = own_memory - _MAX_OVERHEAD * (plan.ceiling - plan.capacity + total)
+        budget.is_fragmented = (
+            budget.quota < min(budget.configured_quota, plan.capacity + self._overcounted)
+            and min(unexplained, self._peak - total) > 2 * plan.margin
+        )
 
     def _on_timer(self) -> None:
         if not self._measure():
@@ -224,6 +244,7 @@ class MemoryGuard:
             if self._capacity < self._plan.capacity:
                 self._recover()
             self._resize_connections(self._own_memory())
+        self._check_fragmentation(self._own_memory())
 
     def _recover(self) -> None:
         """Raise a previously lowered capacity to make use of memory that has been freed."""

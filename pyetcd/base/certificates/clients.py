@@ -93,6 +93,14 @@ class RenewingContext(ssl.SSLContext):
                 paths += [*args, *options.values()]
         return [file_state(path) for path in paths if isinstance(path, str | os.PathLike)]
 
+    @property
+    def certificate_file(self) -> str:
+        """The path of the client's own certificate, or "" if it has none."""
+        for method, args, options in reversed(self.calls):
+            if method is load_cert_chain:
+                return os.fsdecode(args[0] if args else options["certfile"])
+        return ""
+
     def newest(self) -> ssl.SSLContext:
         """Return a context for the current files, or for the last ones that were usable."""
         state = self.read_state()

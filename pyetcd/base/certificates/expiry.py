@@ -1,12 +1,16 @@
 """Reads certificate expiry dates and formats warnings about them."""
 
-from datetime import datetime, timedelta
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
-from pyetcd.base.certificates.pem import read_pem
+from pyetcd.base.certificates.pem import read_certificates
 
 # How far ahead of a certificate's expiry to start logging warnings
 WARNING: Final = timedelta(days=30)
+# The DER tags of a certificate's optional version, and of a time with a two-digit year
+_VERSION: Final = 0xA0
+_SHORT_TIME: Final = 0x17
 
 
 class Expiry(NamedTuple):
@@ -29,15 +33,41 @@ class Expiry(NamedTuple):
 
 
 def read_expiry(path: str) -> Expiry:
-    """Return the earliest expiry in a PEM file. Raises OSError, or ValueError if it is invalid."""
-    # Imported lazily, because it is slow to load and only members with TLS need it.
-    from cryptography import x509
-
-    ends = [
-        certificate.not_valid_after_utc
-        for certificate in x509.load_pem_x509_certificates(read_pem(path))
-    ]
+    """Return the earliest expiry in a PEM file. Raises ValueError if it is unusable."""
+    ends = [validity_of(certificate)[1] for certificate in read_certificates(path)]
+    if not ends:
+        raise ValueError("no certificate could be read")
     first = min(ends)
     if len(ends) == 1:
         return Expiry(first, "the certificate")
     return Expiry(first, f"certificate {ends.index(first) + 1} of {len(ends)}")
+
+
+def validity_of(certificate: bytes) -> tuple[datetime, datetime]:
+    """Return when a certificate in DER format begins and expires. Raises ValueError.
+
+    This avoids the package cryptography, which the standalone client does not have.
+    """
+    (_, whole), *_ = _fields(certificate)
+    (_, signed), *_ = _fields(whole)
+    fields = (content for tag, content in _fields(signed) if tag != _VERSION)
+    _serial, _algorithm, _issuer, validity, *_ = fields
+    start, end = (_time(tag, content.decode()) for tag, content in _fields(validity))
+    return start, end
+
+
+def _fields(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the tag and the content of consecutive DER values."""
+    while data:
+        (tag, size), start = data[:2], 2
+        if size > 0x80:
+            start += size - 0x80
+            size = int.from_bytes(data[2:start])
+        yield tag, data[start : start + size]
+        data = data[start + size :]
+
+
+def _time(tag: int, text: str) -> datetime:
+    if tag == _SHORT_TIME:
+        text = ("20" if text < "50" else "19") + text
+    return datetime.fromisoformat(f"{text[:8]}T{text[8:14]}").replace(tzinfo=UTC)

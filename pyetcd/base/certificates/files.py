@@ -88,7 +88,7 @@ class TlsFiles(NamedTuple):
     # If not empty, the remote certificate must match one of these common names or hosts.
     allowed_names: frozenset[str] = frozenset()
     allowed_hosts: frozenset[str] = frozenset()
-    # If set, a self-signed certificate is generated at startup.
+    # If set, a self-signed certificate is generated at startup, and renewed before it expires.
     self_signed: SelfSigned | None = None
     # Whether to accept any server certificate without verifying it.
     skips_verification: bool = False

@@ -16,8 +16,10 @@ if TYPE_CHECKING:
     from cryptography import x509
 
 
-def create_if_needed(wanted: SelfSigned, cert_file: Path, key_file: Path) -> None:
-    """Generate a certificate and its key, unless valid ones exist. Raises OSError."""
+def create_if_needed(
+    wanted: SelfSigned, cert_file: Path, key_file: Path, margin: timedelta = timedelta()
+) -> None:
+    """Generate a certificate, unless one exists that is valid beyond `margin`. Raises OSError."""
     # Imported lazily, because it is slow to load and few members need it.
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes
@@ -30,14 +32,16 @@ def create_if_needed(wanted: SelfSigned, cert_file: Path, key_file: Path) -> Non
     )
     from cryptography.x509.oid import ExtendedKeyUsageOID
 
-    now = datetime.now(UTC)
+    now, key = datetime.now(UTC), ec.generate_private_key(ec.SECP256R1())
     # An interrupted start can leave a missing or damaged file, or the key of another certificate.
     with suppress(FileNotFoundError, ValueError, TypeError):
         old = x509.load_pem_x509_certificate(cert_file.read_bytes())
         old_key = load_pem_private_key(key_file.read_bytes(), None)
-        if old.not_valid_after_utc > now and old.public_key() == old_key.public_key():
+        if old.not_valid_after_utc > now + margin and old.public_key() == old_key.public_key():
             return
-    key = ec.generate_private_key(ec.SECP256R1())
+        # With the same key, a renewal that fails halfway leaves a usable pair.
+        if isinstance(old_key, ec.EllipticCurvePrivateKey):
+            key = old_key
     name = x509.Name([x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, "etcd")])
     usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     certificate = (

@@ -17,11 +17,12 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
+from pyetcd.base.certificates.advice import HOW_TO_RENEW
 from pyetcd.base.certificates.authorities import Authorities
 from pyetcd.base.certificates.checks import Checks, common_name_in
 from pyetcd.base.certificates.connections import CheckedContext, Connections
 from pyetcd.base.certificates.contexts import TlsError, set_up_client, set_up_server
-from pyetcd.base.certificates.expiry import Expiry, read_expiry
+from pyetcd.base.certificates.expiry import WARNING, Expiry, read_expiry
 from pyetcd.base.certificates.files import FileState, TlsFiles, file_state
 from pyetcd.base.certificates.parsing import identities_in, parse_certificates, read_common_name
 from pyetcd.base.certificates.pem import read_certificates, read_pem
@@ -123,6 +124,10 @@ class Certificates:
         # The earliest expiry in each certificate file in use, keyed by path.
         self.expiries: dict[str, Expiry] = {}
         self._reminded_at = 0.0
+        if files.self_signed is not None:
+            renewal = Reload("self-signed certificates", self._renew_self_signed)
+            renewal.run_blocking()
+            self._reloads.insert(0, renewal)
         # The context for incoming connections, updated in place because listeners hold on to it.
         self.server = None if files.is_empty else _NewestContext(files)
         self._state: list[FileState] | None = None
@@ -170,6 +175,17 @@ class Certificates:
         """Load the files that have changed at once, blocking the caller."""
         for reload in self._reloads:
             reload.run_blocking()
+
+    def _renew_self_signed(self) -> None:
+        """Replace the file of a generated certificate that expires soon. Raises TlsError."""
+        files, expiry = self._files, self.expiries.get(self._files.cert_file)
+        if files.self_signed is None or (expiry and expiry.at > datetime.now(UTC) + WARNING):
+            return
+        cert_file = Path(files.cert_file)
+        try:
+            create_if_needed(files.self_signed, cert_file, Path(files.key_file), WARNING)
+        except OSError as error:
+            raise TlsError(f"cannot write to {cert_file.parent}: {error.strerror}") from None
 
     def _read_revocations(self) -> Adopt | None:
         """Read a changed CRL. Adopting the first one raises TlsError if it is unusable."""
@@ -264,16 +280,16 @@ class Certificates:
         for flag, path in self._files.with_certificates():
             try:
                 expiries[path] = read_expiry(path)
-            except (OSError, ValueError) as error:
+            except ValueError as error:
                 log.warning("%s %s: cannot read when it expires: %s", flag, path, error)
         return expiries
 
     def _remind(self) -> None:
         now = datetime.now(UTC)
-        advice = "replace the file, no restart is needed"
-        if self._files.self_signed is not None:
-            advice = "a restart after that time creates a new one"
         for flag, path in self._files.with_certificates():
+            advice = f"replace the file, no restart is needed ({HOW_TO_RENEW})"
+            if self._files.self_signed is not None and path == self._files.cert_file:
+                advice = "it is renewed as soon as its directory can be written"
             expiry = self.expiries.get(path)
             warning = expiry.warning(now) if expiry is not None else ""
             if warning:

@@ -53,13 +53,13 @@ CHECK_SECONDS: Final = 2.0
 UNLIMITED: Final = 1 << 60
 
 # The log message for each cause of a rejection. Its arguments are the size of the write, the
-# client, the bytes in use and the limit; {memory} stands for `StateBudget.memory_setting`. The keys
-# double as metric labels.
+# client, the bytes in use and the limit; {memory} and {remedy} stand for `memory_setting` and
+# `memory_remedy` of `StateBudget`. The keys double as metric labels.
 _NO_SPACE_FOR: Final = "no space for a write of %d bytes from %s, because the data has %d bytes and"
 _REFUSED: Final = "refused a write of %d bytes from %s, because"
 _EXPLANATIONS: Final = {
     "quota": f"{_NO_SPACE_FOR} --quota-backend-bytes is %d: delete keys or raise the quota",
-    "memory_limit": _NO_SPACE_FOR + " {memory} allows only %d: delete keys or raise {memory}",
+    "memory_limit": _NO_SPACE_FOR + " {memory} allows only %d: {remedy}",
     "alarm": (
         f"{_REFUSED} the NOSPACE alarm is active; the data has %d bytes, and the quota of this"
         " member is %d"
@@ -123,6 +123,8 @@ class StateBudget:
         self.memory_limit = UNLIMITED
         # The machine's total memory in the latter case, and otherwise 0
         self.machine_memory = 0
+        # Whether the quota is lowered because the process holds memory that it cannot reuse
+        self.is_fragmented = False
         self.size = 0
         self.history_size = 0
         # The total size of this member's writes in flight. A write that would take it above
@@ -194,6 +196,13 @@ class StateBudget:
     def memory_setting(self) -> str:
         """What an operator must raise to give this member more memory."""
         return "the machine's memory" if self.machine_memory else "the memory limit"
+
+    @property
+    def memory_remedy(self) -> str:
+        """What an operator must do when the data no longer fits into the memory."""
+        if self.is_fragmented:
+            return "restart this member, because its memory is fragmented"
+        return f"delete keys or raise {self.memory_setting}"
 
     @property
     def limiting_setting(self) -> str:
@@ -305,5 +314,5 @@ class StateBudget:
 
     def _explain(self, cause: str, size: int, client: Client, used: int, limit: int) -> None:
         self.refused_writes[cause] += 1
-        text = _EXPLANATIONS[cause].format(memory=self.memory_setting)
+        text = _EXPLANATIONS[cause].format(memory=self.memory_setting, remedy=self.memory_remedy)
         self.refusals.warning(text, size, client.remote_address, used, limit)

@@ -75,12 +75,12 @@ class Quota:
     def _warn_of_excess(self, problem: str) -> None:
         budget = self._budget
         log.warning(
-            "this member %s: the data has %d bytes, but %s allows %d; writes fail until you delete"
-            " keys or raise it",
+            "this member %s: the data has %d bytes, but %s allows %d; writes fail until you %s",
             problem,
             budget.size,
             budget.limiting_setting,
             budget.quota,
+            budget.memory_remedy if budget.is_fragmented else "delete keys or raise it",
         )
 
     def _renew(self) -> None:

@@ -590,7 +590,8 @@ def test_expiring_certificate_is_logged_at_start_and_reload(
     ]
     found = [record.getMessage() for record in caplog.records]
     assert [line.partition(" 20")[0] for line in found] == expected
-    assert all(line.endswith("; replace the file, no restart is needed") for line in found)
+    assert all("; replace the file, no restart is needed" in line for line in found)
+    assert all("pyetcd init renew" in line for line in found)
     caplog.clear()
     expiring(remaining)
     certificates.renew()

@@ -178,6 +178,9 @@ class Peer:
         self.h2.send_headers(stream, status, end_stream=True)
         self.flush()
 
+    def get_extra_info(self, name: str) -> None:
+        return None
+
     def is_closing(self) -> bool:
         return self.is_closed
 

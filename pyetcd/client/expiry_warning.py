@@ -1,0 +1,47 @@
+"""Warns once per process if the client's certificate or a server's is about to expire."""
+
+import logging
+import ssl
+import threading
+from datetime import UTC, datetime
+from typing import Final
+
+from pyetcd.base.certificates.advice import HOW_TO_RENEW_CLIENTS
+from pyetcd.base.certificates.clients import RenewingContext
+from pyetcd.base.certificates.expiry import Expiry, validity_of
+from pyetcd.base.certificates.pem import read_certificates
+
+log = logging.getLogger(__name__)
+
+# Tools that issue short-lived certificates renew them while more of their lifetime is left.
+_LAST_SHARE: Final = 0.1
+# Acquired by the thread that warns, and never released
+_warned = threading.Lock()
+
+
+def warn_of_expiry(
+    context: ssl.SSLContext, connection: ssl.SSLObject | ssl.SSLSocket | None = None
+) -> None:
+    """Check the certificate of a context, and that of the server with which it has shaken hands."""
+    if _warned.locked():
+        return
+    warnings = []
+    if isinstance(context, RenewingContext) and (path := context.certificate_file):
+        for own in read_certificates(path)[:1]:
+            warnings.append(_warning(own, f"the client certificate {path}"))
+    # The expiry of a certificate that nobody verifies does no harm.
+    if connection is not None and context.verify_mode != ssl.CERT_NONE:
+        served = connection.getpeercert(binary_form=True) or b""
+        warnings.append(_warning(served, f"the certificate of {connection.server_hostname}"))
+    if any(warnings) and _warned.acquire(blocking=False):
+        problems = ", and ".join(filter(None, warnings))
+        log.warning("%s; renew the certificates (%s)", problems, HOW_TO_RENEW_CLIENTS)
+
+
+def _warning(certificate: bytes, name: str) -> str:
+    try:
+        start, end = validity_of(certificate)
+    except ValueError:
+        return ""  # Only OpenSSL decides whether a certificate is usable.
+    now = datetime.now(UTC)
+    return Expiry(end, name).warning(now) if end - now < _LAST_SHARE * (end - start) else ""

@@ -231,7 +231,7 @@ class Http2Connection:
     def check_timeout(self) -> None:
         limits = self._shared.limits
         streams = self._streams
-        streams.count_second()
+        streams.reminders.count_second()
         if self._waiting:
             # Retry the waiting requests, since other clients may have freed memory.
             streams.schedule()

@@ -17,6 +17,7 @@ from pyetcd.base.step_size import StepSize
 from pyetcd.http.budget import LARGE_BYTES, Account
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.outbox import ABORTED, OPEN, Outbox
+from pyetcd.http.reminders import Reminders
 from pyetcd.http.request import FORWARDING_HEADERS
 from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.protocol.framing.frames import (
@@ -285,10 +286,7 @@ class Streams:
         self.read_bytes = 0
         # The number of cancelled requests that the application is still working on
         self.abandoned = 0
-        # Periodic callbacks, keyed by name. Each is passed its name every `reminder_seconds`.
-        self.reminders: dict[str, Callable[[str], None]] = {}
-        self.reminder_seconds = 0
-        self.seconds = 0
+        self.reminders = Reminders()
         # Streams that can send, in round-robin order.
         self._ready: deque[Http2Stream] = deque()
         self._frames: list[bytes] = []
@@ -309,14 +307,6 @@ class Streams:
     @property
     def has_output(self) -> bool:
         return bool(self._frames or self._ready)
-
-    def count_second(self) -> None:
-        """Advance the reminder timer by one second, and call the reminders when they are due."""
-        self.seconds += 1
-        if self.reminders and self.seconds >= self.reminder_seconds:
-            self.seconds = 0
-            for name, callback in [*self.reminders.items()]:
-                callback(name)
 
     def send(self, data: bytes) -> None:
         """Send a frame with the next write."""

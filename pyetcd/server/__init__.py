@@ -21,7 +21,8 @@ The other modules propose changes of members (`member_changes`), define the comm
 `declarations`, `used_feature`), expire keys (`cluster_clock`, `expiry`, `expiration_queue`), write
 snapshots (`snapshots`, `snapshot_head`, `chunks`, `tables`), compare states (`consistency_check`),
 count peer traffic (`traffic`) and tell whether the member can serve (`serving`, `lag_check`).
-`peer_events`, `memory_guard` and `permission_changes` work on top of a running server.
+`peer_events`, `memory_guard`, `current_users` and `permission_changes` work on top of a running
+server.
 
 Start reading at `server.py`.
 """

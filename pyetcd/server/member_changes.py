@@ -57,15 +57,19 @@ class MemberChanges:
         self, peer_urls: Urls, done: Done, client: Client | None = None, *, is_learner: bool = False
     ) -> Member:
         """Add a member with these peer URLs."""
+        change = self.addition(peer_urls, is_learner=is_learner)
+        self._propose(change, done, client)
+        return Member(change.member_id, "", peer_urls, is_learner=is_learner)
+
+    def addition(self, peer_urls: Urls, *, is_learner: bool) -> MemberChange:
+        """Return the command that `add` would propose now."""
         added_at = self._wall_clock() // 1_000_000_000
         # Without a salt, a member removed and re-added within one second would get its old ID.
         salt = f"{self._own_id:x} {self._applier.raft_index} "
         new_id = member_id(peer_urls, salt, added_at_seconds=added_at)
         if is_learner:
-            self._propose(AddLearner(new_id, peer_urls, self._config.max_learners), done, client)
-        else:
-            self._propose(AddMember(new_id, "", peer_urls), done, client)
-        return Member(new_id, "", peer_urls, is_learner=is_learner)
+            return AddLearner(new_id, peer_urls, self._config.max_learners)
+        return AddMember(new_id, "", peer_urls)
 
     def promote(self, member: int, done: Done, client: Client | None = None) -> None:
         """Promote a learner to a voter."""
@@ -90,7 +94,7 @@ class MemberChanges:
         self._pending.propose(UpdateMember(member, peer_urls), done, 0, client=client)
 
     def _propose(self, change: MemberChange, done: Done, client: Client | None) -> None:
-        cluster, transport = self._applier.cluster, self._transport
+        cluster = self._applier.cluster
         if change.member_id == 0:
             done(IdNotFound(0))  # No member has ID 0, and Raft would reject it as malformed.
             return
@@ -99,14 +103,20 @@ class MemberChanges:
             return
         if not self._is_understood(change, done):
             return
-        if self._config.strict_reconfig_check:
-            connected = {
-                peer for peer in transport.peer_ids if transport.active_since(peer) is not None
-            }
-            try:
-                check_change(change, cluster.in_order(), connected | {self._own_id})
-                check_relay(change, cluster.members, self._own_id, transport)
-            except MembershipError as refusal:
-                done(refusal)
-                return
-        self._pending.propose_change(change, done, client)
+        if (refusal := self.risk_of(change)) is not None:
+            done(refusal)
+        else:
+            self._pending.propose_change(change, done, client)
+
+    def risk_of(self, change: MemberChange) -> MembershipError | None:
+        """Return why `--strict-reconfig-check` rejects a change at the moment, if it does."""
+        if not self._config.strict_reconfig_check:
+            return None
+        cluster, transport = self._applier.cluster, self._transport
+        peers = {peer for peer in transport.peer_ids if transport.active_since(peer) is not None}
+        try:
+            check_change(change, cluster.in_order(), peers | {self._own_id})
+            check_relay(change, cluster.members, self._own_id, transport)
+        except MembershipError as refusal:
+            return refusal
+        return None

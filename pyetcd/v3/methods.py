@@ -175,7 +175,7 @@ METHODS: Final = by_name(
         root_only,        ADMIN,   WRITES,           VOTERS,            FINITE,  Audit.ADMIN),
     Row("Auth.RoleDelete", PROTO, "auth.change",
         root_only,        ADMIN,   WRITES,           VOTERS,            FINITE,  Audit.ADMIN),
-    Row("Auth.RoleGrantPermission", PROTO, "auth.change",
+    Row("Auth.RoleGrantPermission", PROTO, "auth.role_grant_permission",
         root_only,        ADMIN,   WRITES,           VOTERS,            FINITE,  Audit.ADMIN),
     Row("Auth.RoleRevokePermission", PROTO, "auth.change",
         root_only,        ADMIN,   WRITES,           VOTERS,            FINITE,  Audit.ADMIN),

@@ -133,6 +133,7 @@ COMPILED = {
         "pyetcd/http/request_head.py",
         "pyetcd/http/pipeline.py",
         "pyetcd/http/protocol.py",
+        "pyetcd/http/reminders.py",
         "pyetcd/http/request.py",
         "pyetcd/http/response.py",
         "pyetcd/http/router.py",

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 
 from pyetcd.base.parsers.urls import Urls
 from pyetcd.base.scheduler import Scheduler
@@ -105,6 +106,7 @@ class FakeServer:
         self.cluster = Membership(self.cluster_id, {member.id: member for member in self.members})
         status = Status(self.member_id, 3, self.leader, "leader", self.leader, 13, 12, 12, 0)
         self.node = FakeNode(FakeCore(status))
+        self.applier = SimpleNamespace(states=[])
         self.scheduler = Scheduler(self.call_later, float)
 
     def reasons(self, selection: tuple[str, ...]) -> list[str]:
@@ -132,6 +134,12 @@ class FakeServer:
         self, done: ReadDone, client: Client | None = None, request: object = None
     ) -> None:
         self.readers.append(done)
+
+    def catch_up(self) -> None:
+        """Confirm the reads so far."""
+        readers, self.readers = self.readers, []
+        for done in readers:
+            done(None)
 
     @property
     def hooks(self) -> "FakeServer":

@@ -18,6 +18,7 @@ from pyetcd.server.server import MemberServer
 from pyetcd.v2.api.audit import APPLIED, V2Describer, command_targets
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.backup import Backups
+from pyetcd.v2.api.catching_up import caught_up
 from pyetcd.v2.api.keys import Keys
 from pyetcd.v2.api.log_level import set_log_level
 from pyetcd.v2.api.members import Members
@@ -82,11 +83,12 @@ class V2Api:
         # changes the password which may guard them, and the log level
         snapshot = guard.root_only(backups.snapshot)
         administration = audited(
-            *_members_routes(Members(server), guard),
+            *_members_routes(server, guard),
             _Row(b"/v2/admin/snapshot", {b"GET": (snapshot, ADMIN)}, b"GET"),
-            _Row(USERS + b"/root", {None: (accounts.users, ADMIN)}),
+            _Row(USERS + b"/root", {None: (caught_up(server, accounts.users), ADMIN)}),
         )
-        log_level = audited(_Row(b"/config/local/log", {b"PUT": (put_log_level, ADMIN)}, b"PUT"))
+        put_level = caught_up(server, put_log_level, is_local=True)
+        log_level = audited(_Row(b"/config/local/log", {b"PUT": (put_level, ADMIN)}, b"PUT"))
         self.administration = [
             *_after_start(server, *administration),
             *_after_start(server, *log_level, unless=knows_users),
@@ -96,7 +98,7 @@ class V2Api:
             # The router tries prefixes in order, so put the frequently used key routes first.
             *_after_start(server, *audited(*_keys_routes(self._keys))),
             *self.administration,
-            *_after_start(server, *audited(*_users_routes(accounts))),
+            *_after_start(server, *audited(*_users_routes(server, accounts))),
             *audited(*_statistics_routes(statistics)),
         ]
 
@@ -168,23 +170,26 @@ def _keys_routes(keys: Keys) -> list[_Row]:
     return [_Row(path, handlers, _KEYS_ALLOW) for path in (b"/v2/keys/", b"/v2/keys")]
 
 
-def _members_routes(members: Members, guard: Guard) -> list[_Row]:
+def _members_routes(server: MemberServer, guard: Guard) -> list[_Row]:
+    members = Members(server)
     handlers: _Handlers = {
         b"GET": (members.get, DENIALS),
-        b"POST": (guard.root_only(members.post), ADMIN),
-        b"DELETE": (guard.root_only(members.delete), ADMIN),
-        b"PUT": (guard.root_only(members.put), ADMIN),
+        b"POST": (caught_up(server, guard.root_only(members.post)), ADMIN),
+        b"DELETE": (caught_up(server, guard.root_only(members.delete)), ADMIN),
+        b"PUT": (caught_up(server, guard.root_only(members.put)), ADMIN),
     }
     return [_Row(path, handlers, _MEMBERS_ALLOW) for path in (b"/v2/members/", b"/v2/members")]
 
 
-def _users_routes(accounts: Accounts) -> list[_Row]:
+def _users_routes(server: MemberServer, accounts: Accounts) -> list[_Row]:
+    users, roles = caught_up(server, accounts.users), caught_up(server, accounts.roles)
+    switch = caught_up(server, accounts.enable)
     return [
-        _Row(b"/v2/auth/enable", {None: (accounts.enable, ADMIN)}),
-        _Row(USERS, {None: (accounts.users, ADMIN)}),
-        _Row(USERS + b"/", {None: (accounts.users, ADMIN)}),
-        _Row(ROLES, {None: (accounts.roles, ADMIN)}),
-        _Row(ROLES + b"/", {None: (accounts.roles, ADMIN)}),
+        _Row(b"/v2/auth/enable", {b"GET": (accounts.enable, ADMIN), None: (switch, ADMIN)}),
+        _Row(USERS, {None: (users, ADMIN)}),
+        _Row(USERS + b"/", {None: (users, ADMIN)}),
+        _Row(ROLES, {None: (roles, ADMIN)}),
+        _Row(ROLES + b"/", {None: (roles, ADMIN)}),
     ]
 
 

@@ -135,6 +135,12 @@ class V3Auth:
         access = self.access_of(user) if self.enabled else None
         return ALL_KEYS if access is None or access.is_root else access.writable
 
+    def kinds_granted(self, role: str, key: bytes, range_end: bytes) -> list[int]:
+        """Return the kinds of a role's permissions for exactly this range, in their order."""
+        permissions = self.roles.get(role, ())
+        start, end = _positions(permissions, key)
+        return [found.kind for found in permissions[start:end] if found.range_end == range_end]
+
     def _compile(self, user: str) -> Access:
         roles = self.users[user].roles if user in self.users else ()
         if roles not in self._ranges:

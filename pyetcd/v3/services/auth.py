@@ -137,6 +137,23 @@ class AuthService(WaitingService):
         """Change a user or a role, or enable or disable auth."""
         return await self._apply_change(request, call, COMMANDS[type(request)](request))
 
+    async def role_grant_permission(
+        self, request: api.AuthRoleGrantPermissionRequest, call: Call
+    ) -> Message:
+        """Set a role's permission for a range, replacing all that it had for the same range."""
+        grant = _grant_permission(request)
+        response = await self._apply_change(request, call, grant)
+        # A role from etcd can list a range twice. A grant replaces only the first entry, and all
+        # releases must apply it alike, but a revocation removes every entry.
+        role, key, range_end, kind = grant
+        if kind != Type.READWRITE and any(
+            other != kind for other in self._auth.kinds_granted(role, key, range_end)[1:]
+        ):
+            for command in (RevokePermission(role, key, range_end), grant):
+                self.guard.check(request, call)
+                response = await self._apply_change(request, call, command)
+        return response
+
     async def user_add(self, request: api.AuthUserAddRequest, call: Call) -> Message:
         if (size := len(request.name.encode())) > MAX_NAME_BYTES:
             text = "refused a user name of %d bytes from %s, because the limit is %d"

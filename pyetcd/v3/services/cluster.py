@@ -17,6 +17,7 @@ from pyetcd.protocol.v3_errors import (
     V3Error,
 )
 from pyetcd.server.cluster import membership
+from pyetcd.server.commands import MemberChange, PromoteMember, RemoveMember
 from pyetcd.server.requests.waiters import Done, Result
 from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.waiting import WaitingService
@@ -50,6 +51,8 @@ class ClusterService(WaitingService):
     async def member_add(self, request: api.MemberAddRequest, call: Call) -> Message:
         """Add a member to the cluster. The caller starts the new member afterwards."""
         peer_urls = _read_urls(request.peerURLs)
+        change = self.server.member_changes.addition(peer_urls, is_learner=request.isLearner)
+        await self._prepare(request, call, change)
         added: list[membership.Member] = []
 
         def add(done: Done) -> None:
@@ -62,6 +65,7 @@ class ClusterService(WaitingService):
         return api.MemberAddResponse(self._header(), _message(added[0]), self._members())
 
     async def member_promote(self, request: api.MemberPromoteRequest, call: Call) -> Message:
+        await self._prepare(request, call, PromoteMember(request.ID))
         self.accepted(
             await until(partial(self.server.member_changes.promote, request.ID, client=call))
         )
@@ -71,14 +75,22 @@ class ClusterService(WaitingService):
         update = partial(
             self.server.member_changes.update, request.ID, _read_urls(request.peerURLs)
         )
+        await self.catch_up(request, call)
         self.accepted(await until(partial(update, client=call)))
         return api.MemberUpdateResponse(self._header(), self._members())
 
     async def member_remove(self, request: api.MemberRemoveRequest, call: Call) -> Message:
+        await self._prepare(request, call, RemoveMember(request.ID))
         self.accepted(
             await until(partial(self.server.member_changes.remove, request.ID, client=call))
         )
         return api.MemberRemoveResponse(self._header(), self._members())
+
+    async def _prepare(self, request: Message, call: Call, change: MemberChange) -> None:
+        """Catch up, because the caller of a membership change is not checked when it is applied."""
+        # Without a quorum, this error says more than the timeout that would follow.
+        self.accepted(self.server.member_changes.risk_of(change))
+        await self.catch_up(request, call)
 
     def refusal(self, result: Result) -> V3Error | None:
         if isinstance(result, membership.RelayNeeded):

@@ -313,5 +313,5 @@ class _InnerCall:
     def on_cancel(self, callback: Callable[[], None]) -> None:
         """Do nothing, because inner calls complete quickly."""
 
-    def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None:
+    def remind(self, name: str, owner: str, seconds: int, callback: Callable[[str], None]) -> None:
         """Do nothing, because the client's other requests keep its token valid."""

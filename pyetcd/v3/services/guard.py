@@ -176,7 +176,7 @@ class Guard:
             user, revision = self._identify(call)
             if row.touches is not Touches.NEITHER and not auth.accepts_token_of(user, revision):
                 raise V3Error(*OLD_AUTH_REVISION)
-            if user in auth.users or _token_of(call) or not (user or call.has_certificate):
+            if user in auth.users or token_of(call) or not (user or call.has_certificate):
                 self._check_user(user, rule, request)
             else:
                 self._check_certificate(user, rule, request)
@@ -200,7 +200,7 @@ class Guard:
 
     def login_of(self, call: Call) -> Login:
         """Return the login behind an admitted request, so that `check_login` can recheck it."""
-        if self.auth.enabled and _token_of(call):
+        if self.auth.enabled and token_of(call):
             user, revision = self._identify(call)
             return Login(user, revision, self.auth.password_hash(user))
         # Fall back to the certificate, which also covers streams opened before auth was enabled.
@@ -226,7 +226,7 @@ class Guard:
 
     def sender_of(self, call: Call) -> str:
         """Return the user name to display for a call, or "" if unknown. Does not renew tokens."""
-        return self.owner_of(_token_of(call), call.common_name)
+        return self.owner_of(token_of(call), call.common_name)
 
     def owner_of(self, token: str, common_name: str) -> str:
         """Like `sender_of`, for the credentials of any request."""
@@ -252,12 +252,13 @@ class Guard:
         return ALL_KEYS if access is None or access.is_root else access.readable
 
     def _identify(self, call: Call) -> Identity:
-        token = _token_of(call)
+        token = token_of(call)
         # Looking up the certificate's name takes time, so skip it if there is a token.
         identity = self._identity_of(token, "" if token else call.common_name)
         if token and self._tokens.expire_unused:
             # Keep renewing the token, because many clients cannot log in again if it expires.
-            call.remind(token.removeprefix("Bearer "), self._renewal_seconds, self._renew)
+            name = token.removeprefix("Bearer ")
+            call.remind(name, identity.user, self._renewal_seconds, self._renew)
         return identity
 
     def _identity_of(self, token: str, common_name: str) -> Identity:
@@ -306,5 +307,6 @@ class Guard:
                 yield None
 
 
-def _token_of(call: Call) -> str:
+def token_of(call: Call) -> str:
+    """Return a call's token under either of its names, or "" if it has none."""
     return call.metadata("token") or call.metadata("authorization")

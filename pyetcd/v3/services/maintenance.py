@@ -97,7 +97,8 @@ class MaintenanceService(WaitingService):
         return api.AlarmResponse(self.header(), alarms)
 
     async def defragment(self, request: api.DefragmentRequest, call: Call) -> Message:
-        """Succeed immediately, because the store has no file to defragment."""
+        """Do nothing, because the store has no file to defragment."""
+        await self.confirm_caller(request, call)
         return api.DefragmentResponse()
 
     async def compact(self, request: CompactionRequest, call: Call) -> Message:
@@ -110,11 +111,13 @@ class MaintenanceService(WaitingService):
 
     async def hash(self, request: api.HashRequest, call: Call) -> Message:
         """Hash all keys. etcd also hashes the rest of its database file, which pyetcd lacks."""
+        await self.confirm_caller(request, call)
         digest = await self._hash(request, call, self.store.revision)
         return api.HashResponse(self.header(), digest)
 
     async def hash_kv(self, request: api.HashKVRequest, call: Call) -> Message:
         """Hash the keys at a revision, where 0 means the current one."""
+        await self.confirm_caller(request, call)
         # The store's revision can advance during hashing, and older clients assume that the hash is
         # for the revision in the header.
         current, store = self.store.revision, self.store
@@ -135,6 +138,7 @@ class MaintenanceService(WaitingService):
 
     async def downgrade(self, request: api.DowngradeRequest, call: Call) -> Message:
         """Reject downgrades, which pyetcd does not support. Cancelling one is a no-op."""
+        await self.confirm_caller(request, call)
         if request.action == api.DowngradeAction.CANCEL:
             version = cluster_version(self.server.cluster, self.server.transport)
             return api.DowngradeResponse(self.header(), major_minor(version))
@@ -144,6 +148,8 @@ class MaintenanceService(WaitingService):
     async def move_leader(self, request: api.MoveLeaderRequest, call: Call) -> Message:
         """Transfer leadership to another voting member. Must be called on the leader."""
         server = self.server
+        if server.is_leader:
+            await self.catch_up(request, call)
         if not server.is_leader:
             raise V3Error(*NOT_LEADER)
         transferee = server.cluster.members.get(request.targetID)

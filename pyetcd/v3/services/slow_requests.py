@@ -8,12 +8,13 @@ from pyetcd.protocol.messages.slow_requests import (
     SlowRequestsRequest,
     SlowRequestsResponse,
 )
-from pyetcd.v3.services.service import Service
+from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call
 
 
-class SlowRequestsService(Service):
+class SlowRequestsService(WaitingService):
     async def list(self, request: SlowRequestsRequest, call: Call) -> SlowRequestsResponse:
+        await self.confirm_caller(request, call)
         slow = self.server.pending.slow
         cluster = self.server.cluster
         names = cluster.former_names | {id: member.name for id, member in cluster.members.items()}

@@ -11,6 +11,8 @@ from typing import Final
 
 from pyetcd.base.scheduler import in_pieces
 from pyetcd.protocol.messages.maintenance import SnapshotRequest, SnapshotResponse
+from pyetcd.protocol.v3_errors import unavailable
+from pyetcd.server.current_users import may_use_known_users
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.users import V3Auth
@@ -36,6 +38,9 @@ class SnapshotService(WaitingService):
         if (
             refused := await until(lambda done: self.server.read_index(done, call, request))
         ) is not None:
+            if not may_use_known_users(self.server):
+                self.guard.check(request, call)
+                raise unavailable(refused)
             # Continue anyway, as etcd does, because this may be the last surviving member.
             log.warning(
                 "the snapshot for %s may be outdated: %s", call.remote_address, refused.cause

@@ -39,6 +39,7 @@ class TopService(WaitingService):
     async def top(self, request: TopRequest, call: Call) -> TopResponse:
         if request.depth < 0:
             raise V3Error(INVALID_ARGUMENT, f"invalid depth {request.depth}: expected 1 or more")
+        await self.confirm_caller(request, call)
         members = len(self.server.cluster.members)
         response = TopResponse(member_id=self.server.member_id, members=members)
         await self.in_steps(request, call, self._fill(response, request.depth or DEFAULT_DEPTH))

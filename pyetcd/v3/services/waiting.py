@@ -11,6 +11,7 @@ from pyetcd.base.scheduler import Work
 from pyetcd.protocol.messages import Message
 from pyetcd.protocol.v3_errors import PERMISSION_REFUSED, V3Error, unavailable
 from pyetcd.server.commands import DECLARED, Command
+from pyetcd.server.current_users import update_users
 from pyetcd.server.requests.waiters import Done, PermissionsChanged, Result
 from pyetcd.v3.machine.permissions import any_user
 from pyetcd.v3.methods import BY_REQUEST
@@ -35,6 +36,12 @@ class WaitingService(Service):
                 raise unavailable(refused)
 
         await self.wait(request, call, confirmed())
+
+    async def confirm_caller(self, request: Message, call: Call) -> None:
+        """Like `catch_up`, for an administrative call that must also work without a quorum."""
+        updated = until(lambda resume: update_users(self.server, resume, call, request))
+        if (refused := await self.wait(request, call, updated)) is not None:
+            raise unavailable(refused)
 
     async def next_slice(self, request: Message, call: Call) -> None:
         """Wait for the client's next time slice, even if the connection is half-closed."""

@@ -26,7 +26,7 @@ from pyetcd.protocol.v3_errors import (
     UNAVAILABLE,
     V3Error,
 )
-from pyetcd.v3.services.guard import Login
+from pyetcd.v3.services.guard import Login, token_of
 from pyetcd.v3.services.service import Context, Service
 from pyetcd.v3.services.watch_delivery import Delivery, OneWatch
 from pyetcd.v3.services.watch_events import SharedResponses
@@ -174,7 +174,7 @@ class WatchStream:
         if login is None or login.revision is None or not self._watches:
             login = None
         create = partial(self._create, login)
-        if guard.auth.enabled or not self.call.metadata("token"):
+        if guard.auth.enabled or not token_of(self.call):
             guard.admit(request, self.call, create, refuse, login)
             return
         # The client sent a token, so auth may have been enabled without this member knowing yet.

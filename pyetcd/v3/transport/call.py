@@ -62,8 +62,11 @@ class Call(Client, Recipient, Protocol):
     def metadata(self, name: str) -> str:
         """Return a request header such as "token", or "" if it is missing."""
 
-    def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None:
+    def remind(self, name: str, owner: str, seconds: int, callback: Callable[[str], None]) -> None:
         """Call `callback(name)` at the given interval while the client is connected.
+
+        A name that is new to the connection cancels the other callbacks of its `owner`, until a
+        later call asks for one of them again. Only the first request of each call counts.
 
         Each connection keeps a limited number of these callbacks, and evicts the oldest. This
         method does nothing on the JSON gateway, because idle HTTP/1.1 connections are closed.

@@ -47,9 +47,6 @@ from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 
-# The limit on callbacks that `Call.remind` keeps per connection. This is enough because each auth
-# token needs only one callback, and most connections use a single token.
-_MAX_REMINDERS: Final = 16
 # Messages up to this size are not charged separately: the fixed charge per request covers them.
 _SMALL_BYTES: Final = 512
 # The memory charged for each fragment of a request, in addition to its data
@@ -153,6 +150,7 @@ class GrpcCall(Http2Stream):
         "_counts",
         "_deadline",
         "_has_ended",
+        "_has_reminded",
         "_has_sent_headers",
         "_request",
         "_scheduler",
@@ -171,6 +169,7 @@ class GrpcCall(Http2Stream):
         self._scheduler = scheduler
         self._begun_at = counts.begin(headers.get(b"client-api-version", b""))
         self._has_ended = False
+        self._has_reminded = False
         self._has_sent_headers = False
         self._cancel: Callable[[], None] | None = None
         self._deadline: Timer | None = None
@@ -188,13 +187,10 @@ class GrpcCall(Http2Stream):
     def metadata(self, name: str) -> str:
         return self.headers.get(name.encode(), b"").decode("utf-8", "replace")
 
-    def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None:
-        reminders = self.streams.reminders
-        if name not in reminders:
-            if len(reminders) >= _MAX_REMINDERS:
-                del reminders[next(iter(reminders))]
-            reminders[name] = callback
-            self.streams.reminder_seconds = seconds
+    def remind(self, name: str, owner: str, seconds: int, callback: Callable[[str], None]) -> None:
+        if not self._has_reminded:
+            self._has_reminded = True
+            self.streams.reminders.add(name, owner, seconds, callback)
 
     def send(self, message: Message) -> None:
         data = message.prefixed if isinstance(message, Encoded) else prefixed(message.encode())

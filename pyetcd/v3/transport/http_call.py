@@ -166,7 +166,9 @@ class HttpCall:
         if self._receiver is not None and not self.is_closed:
             self._receiver.on_end()
 
-    def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None: ...
+    def remind(
+        self, name: str, owner: str, seconds: int, callback: Callable[[str], None]
+    ) -> None: ...
 
     def send(self, message: Message) -> None:
         if not self._has_ended:

@@ -13,7 +13,7 @@ TTL_SECONDS = 60
 
 
 @pytest.mark.slow
-def test_tokens_stay_valid_while_their_connection_is_open() -> None:
+def test_current_token_stays_valid_while_its_connection_is_open() -> None:
     with Server(f"--auth-token-ttl={TTL_SECONDS}") as server:
         server.enable_auth("secret")
         address = f"{server.host}:{server.port}"
@@ -36,8 +36,9 @@ def test_tokens_stay_valid_while_their_connection_is_open() -> None:
             for token in tokens:
                 read(channel, token)
             pass_seconds(2 * TTL_SECONDS + 1)
-            for token in tokens:
-                read(channel, token)
+            read(channel, tokens[1])
+            with pytest.raises(grpc.RpcError, match="invalid auth token"):
+                read(channel, tokens[0])
         wait_for(lambda: listener.connections == 0, 30, "the connection to be closed")
         pass_seconds(TTL_SECONDS + 2)
         with (

@@ -6,6 +6,7 @@ import pytest
 
 from pyetcd.http import Router
 from pyetcd.protocol.v2_errors import RaftInternal
+from pyetcd.server.serving import BEHIND, NO_PROGRESS
 from pyetcd.v2.api import V2Api
 from pyetcd.v2.commands import CreateRole, DeleteRole, DeleteUser, Set, UpdateUser
 from pyetcd.v3.machine import commands as v3
@@ -90,6 +91,7 @@ def test_every_route_needs_root_unless_it_is_public_or_has_keys(apis, is_ready):
         member.enable(*(() if is_ready else apis))
         for resume in member.held:
             resume(None)
+        member.server.catch_up()
         member.settle()
         pending = 0
         for (method, path), wire in wires.items():
@@ -97,7 +99,8 @@ def test_every_route_needs_root_unless_it_is_public_or_has_keys(apis, is_ready):
             pending += not found
             allowed = is_allowed(method, path, who, v3_user, apis)
             assert found == [405] or (found != [401]) == allowed, (method, path, who, v3_user)
-        assert len(member.server.waiting + member.server.readers) == pending
+        captures = [callback for seconds, callback in member.server.timers if not seconds]
+        assert len(member.server.waiting + member.server.readers + captures) == pending
 
 
 @pytest.mark.parametrize(("knows_users", "has_left"), [(False, False), (True, True)])
@@ -108,6 +111,8 @@ def test_member_that_is_not_ready_serves_no_keys_and_changes_nothing(knows_users
         wire = member.begin(method, path)
         if statuses(wire, method) != [405]:
             assert bool(member.held) != path.startswith(served), path
+        if path == LOG_LEVEL:
+            member.server.catch_up()
         if member.held:
             if has_left:
                 wire.disconnect()
@@ -146,6 +151,44 @@ def test_backup_of_a_lagging_member_respects_an_earlier_change_of_the_users(api,
     capture()
     member.settle()
     assert statuses(wire) == [401]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_every_administrative_route_catches_up_before_it_checks_its_caller(api):
+    member, who = Member(), {"v2": "ann", "v3": "ann:v3"}[api]
+    member.enable(api)
+    wires = {
+        (method, path): member.begin(method, path, who=who)
+        for method, path in member.requests()
+        if not is_allowed(method, path, "joe", "", [api]) and path != SNAPSHOT
+    }
+    member.settle()
+    if api == "v2":
+        member.other(UpdateUser("ann", "", (), ("root",)))
+    else:
+        member.administrators.revoke_role("ann", "root")
+    member.server.catch_up()
+    member.settle()
+    for (method, path), wire in wires.items():
+        assert statuses(wire, method) in ([401], [405]), (method, path)
+
+
+@pytest.mark.parametrize("unable", [BEHIND, NO_PROGRESS])
+def test_known_users_suffice_only_without_a_quorum_and_never_for_a_change(unable):
+    member = Member()
+    member.enable("v2")
+    member.server.unable, member.server.applier.states = (unable,), [member.world.state]
+    for method, path, status in (
+        ("GET", "/v2/auth/users/ann", 200),
+        ("PUT", LOG_LEVEL, 400),
+        ("DELETE", "/v2/auth/users/joe", 500),
+        ("DELETE", "/v2/members/b", 500),
+    ):
+        wire = member.begin(method, path, who="ann")
+        member.server.readers.pop()(RaftInternal("timed out"))
+        member.settle()
+        assert statuses(wire) == [500 if unable == BEHIND else status], path
 
 
 READS = ["", "quorum=true", "sorted=true", "dir=true"]

@@ -30,7 +30,10 @@ def ask(method: str, path: str) -> Response | None:
             ),
         ]
         router = Router(cors.allow_options(routes))
-        return Wire(router).send(request(method, path)).responses(method)
+        wire = Wire(router).send(request(method, path))
+        if path.startswith("/v2/members"):
+            server.catch_up()
+        return wire.responses(method)
 
     responses = asyncio.run(answer())
     return responses[0] if responses else None

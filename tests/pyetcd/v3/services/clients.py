@@ -92,7 +92,9 @@ class RecordedCall:
         self._was_dropped = True
         self.cancel()
 
-    def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None: ...
+    def remind(
+        self, name: str, owner: str, seconds: int, callback: Callable[[str], None]
+    ) -> None: ...
 
     def metadata(self, name: str) -> str:
         return self._metadata.get(name, "")

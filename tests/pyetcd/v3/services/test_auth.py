@@ -489,7 +489,8 @@ def test_watch_must_log_in_when_auth_is_enabled(common_name):
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_watch_continues_on_a_member_that_learns_late_that_auth_is_enabled():
+@pytest.mark.parametrize("header", ["token", "authorization"])
+def test_watch_continues_on_a_member_that_learns_late_that_auth_is_enabled(header):
     world = secured(3)
     assert world.client.ask("Auth.AuthDisable", AuthDisableRequest(), token=world.root).header
     world.cluster.run(1)
@@ -497,7 +498,7 @@ def test_watch_continues_on_a_member_that_learns_late_that_auth_is_enabled():
     world.cluster.block(world.client.member, follower.member)
     assert world.client.ask("Auth.AuthEnable", AuthEnableRequest()).header
     token = authenticate(world.client, "alice")
-    call, requests = follower.open("Watch.Watch", token=token)
+    call, requests = follower.open("Watch.Watch", **{header: token})
     requests.on_message(watch(b"a"))
     world.cluster.heal()
     world.cluster.run(1)

@@ -54,6 +54,7 @@ def test_header_has_the_revision_of_the_hash_if_keys_change_meanwhile():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     client.ask("KV.Put", PutRequest(b"a"))
+    cluster.leader.server.read_index = lambda done, *_: done(None)
     call = client.begin("Maintenance.HashKV", HashKVRequest())
     client.store.put(PutRequest(b"a"))
     cluster.run(1)
@@ -67,6 +68,7 @@ def test_hashing_stops_when_its_client_disconnects():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     client.ask("KV.Put", PutRequest(b"a"))
+    cluster.leader.server.read_index = lambda done, *_: done(None)
     call = client.begin("Maintenance.HashKV", HashKVRequest())
     assert client.store.reader_count == 1
     call.cancel()

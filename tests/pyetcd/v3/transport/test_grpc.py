@@ -611,16 +611,16 @@ def test_cancelled_endless_stream_does_not_count_as_an_abandoned_request() -> No
     assert connection.connection._streams.abandoned == 0
 
 
-def test_connection_keeps_the_last_sixteen_reminders() -> None:
-    """Otherwise, a client could fill the memory with calls that have different tokens."""
+def test_open_stream_does_not_bring_back_a_reminder_that_was_replaced() -> None:
     services = FakeServices()
     connection = open_stream("Watch.Watch", services=services)
     connection.receive(f.frame(f.DATA, 0, f.number(1), prefixed(WatchRequest())))
-    (watch,) = services.watches
-    for number in range(17):
-        watch.call.remind(f"token {number}", 60, lambda _: None)
-    names = [*connection.connection._streams.reminders]
-    assert names == [f"token {number}" for number in range(1, 17)]
+    (watch,), reminders = services.watches, connection.connection._streams.reminders
+    watch.call.remind("old", "ann", 60, print)
+    assert [*reminders.active] == ["old"]
+    reminders.add("new", "ann", 60, print)
+    watch.call.remind("old", "ann", 60, print)
+    assert [*reminders.active] == ["new"]
 
 
 def read_everything(connection: OneConnection) -> tuple[list[bytes], bytes]:

@@ -43,7 +43,7 @@ def measure(cluster: Cluster) -> str:
     ctl = [sys.executable, "-m", "pyetcd.ctl", "--endpoints", cluster.members[0].client_url]
     subprocess.run([*ctl, "snapshot", "save", str(backup)], check=True, capture_output=True)
     for member in cluster.members:
-        member.stop()
+        member.terminate()
     cluster.start()
     sizes = " | ".join(f"{size / 1e6:.0f} MB" for size in (memory, disk, backup.stat().st_size))
     return f"{sizes} | {cpu_seconds(cluster) / len(cluster.members):.1f} s"

@@ -3,12 +3,15 @@
 import gc
 import sys
 
+from pyetcd.base.system.first_process import leave_first_process
 from pyetcd.base.system.process import end_on_signals
 
 
 def main() -> None:
     # Imports are faster without garbage collection. `pyetcd.cli.run` re-enables it.
     gc.disable()
+    if sys.argv[1:2] in (["run"], ["init"], ["apply"]):
+        leave_first_process()
     # Exit quietly on signals. Otherwise, Ctrl-C during an import would print a traceback.
     end_on_signals()
     try:

@@ -8,6 +8,7 @@ from typing import ClassVar, Final
 
 import click
 
+from pyetcd.base.system.first_process import leave_first_process
 from pyetcd.ctl.completion import completion
 from pyetcd.ctl.data_dir import backup
 from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, duration, number, string, switch
@@ -131,6 +132,7 @@ for command in (snapshot, hash_kv, defrag, migrate, backup, version, completion)
 
 
 def main() -> None:
+    leave_first_process()
     prepare_streams()
     sys.exit(execute(etcdutl, sys.argv[1:]))
 

@@ -81,9 +81,6 @@ def end_on_signals() -> None:
     for signum in (signal.SIGTERM, signal.SIGINT):
         # PID 1 needs a handler, because the kernel drops its unhandled signals.
         signal.signal(signum, _exit if is_init else signal.SIG_DFL)
-    if is_init and sys.platform != "win32":
-        # PID 1 inherits the orphans of `docker exec`; ignoring SIGCHLD makes the kernel reap them.
-        signal.signal(signal.SIGCHLD, signal.SIG_IGN)
 
 
 @contextmanager

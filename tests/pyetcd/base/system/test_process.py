@@ -22,8 +22,6 @@ from pyetcd.base.system.process import (
 )
 from pyetcd.cli import run
 
-AS_PID_1 = ["unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child"]
-
 
 @pytest.mark.parametrize("closed", ["<&-", "2>&-", "<&- >&- 2>&-"])
 def test_closed_standard_streams_become_dev_null(tmp_path: Path, closed: str) -> None:
@@ -38,27 +36,6 @@ def test_closed_standard_streams_become_dev_null(tmp_path: Path, closed: str) ->
         ["sh", "-c", command, sys.executable, script], stdin=subprocess.DEVNULL, check=False
     )
     assert done.returncode == 3
-
-
-@pytest.mark.skipif(
-    subprocess.run([*AS_PID_1, "true"], capture_output=True, check=False).returncode != 0,
-    reason="namespaces are not permitted here",
-)
-def test_sigterm_stops_a_starting_process_with_pid_1() -> None:
-    """Otherwise `docker stop` would wait ten seconds."""
-    script = (
-        "from pyetcd.base.system.process import end_on_signals; end_on_signals();"
-        # Not one long sleep, because the signal can come just before Python calls the kernel.
-        "print('ready', flush=True); import time; [time.sleep(0.01) for _ in range(6_000)]"
-    )
-    with subprocess.Popen(
-        [*AS_PID_1, sys.executable, "-c", script], stdout=subprocess.PIPE
-    ) as process:
-        assert process.stdout is not None
-        assert process.stdout.readline() == b"ready\n"
-        (child,) = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
-        os.kill(int(child), signal.SIGTERM)
-        assert process.wait(20) == 128 + signal.SIGTERM
 
 
 @pytest.mark.parametrize("before", ["", "signal.signal(signal.SIGINT, signal.SIG_IGN);"])

@@ -12,7 +12,11 @@ RUN python3 -m venv /opt/pyetcd && PYETCD_COMPILE=1 PYETCD_AS_ETCD=1 /opt/pyetcd
 
 FROM debian:trixie-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates python3 && rm -rf /var/lib/apt/lists/* \
-    && groupadd --system --gid 999 pyetcd && useradd --system --uid 999 --gid 999 pyetcd && install --directory --owner=pyetcd --mode=700 /var/lib/pyetcd
+    && groupadd --system --gid 999 pyetcd && useradd --system --uid 999 --gid 999 pyetcd
+# A new volume gets the owner and mode of the image's directory. These are the usual places for etcd's, and a user that is
+# assigned by number is in group 0.
+RUN install --directory --owner=pyetcd --group=0 --mode=775 \
+    /var/lib/pyetcd /var/lib/etcd /var/etcd /etcd /etcd-data /data /data.etcd /bitnami/etcd /bitnami/etcd/data
 COPY --from=build /opt/pyetcd /opt/pyetcd
 COPY scripts/container.sh /usr/local/bin/container.sh
 # Compose files and manifests for etcd expect its programs there.
@@ -23,6 +27,8 @@ ENV PATH=/opt/pyetcd/bin:$PATH \
     ETCD_ADVERTISE_CLIENT_URLS=http://localhost:2379
 # Numbers, because Kubernetes cannot tell that a name is not root. They must stay the same, because volumes have them.
 USER 999:999
+# As in etcd's image
+WORKDIR /var/lib/etcd
 VOLUME /var/lib/pyetcd
 EXPOSE 2379 2380
 ENTRYPOINT ["container.sh"]

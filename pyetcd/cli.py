@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Final, NoReturn, Protocol, TypeVar
 
 from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.base.system import garbage, logs, process_log
+from pyetcd.base.system.first_process import reap_orphans
 from pyetcd.base.system.memory import container_limit, keep_large_buffers, machine_memory
 from pyetcd.base.system.process import (
     end_on_signals,
@@ -43,6 +44,7 @@ from pyetcd.member.bootstrap import BootstrapError, ClusterFull, Use, used_as
 from pyetcd.member.repairing_member import RepairingMember
 from pyetcd.server.commands import BadCommand
 from pyetcd.server.consistency_check import Diverged
+from pyetcd.server.startup.volumes import keep_former_working_directory
 from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 from raft import CorruptRecord, RaftError
 
@@ -81,8 +83,8 @@ _ADVICE: Final[dict[str | int, str]] = {
     "is an old copy": "--initial-cluster-state=auto does that automatically",
     "holds the log of etcd": (
         "to convert a single member in place, set --take-over-data-dir"
-        " (ETCD_TAKE_OVER_DATA_DIR=true); to copy its keys to another --data-dir, see pyetcdctl"
-        " snapshot restore --help"
+        " (ETCD_TAKE_OVER_DATA_DIR=true, or take-over-data-dir: true in a --config-file); to copy"
+        " its keys to another --data-dir, see pyetcdctl snapshot restore --help"
     ),
 }
 
@@ -115,6 +117,7 @@ def main() -> None:
         config = _read_flags(partial(prepare, "".join(sys.argv[2:3]), sys.argv[3:], os.environ))
     else:
         config = _read_flags(partial(parse, sys.argv[1:], os.environ))
+        keep_former_working_directory(config.data_dir)
     try:
         process_log.start(
             config.log_package_levels,
@@ -286,6 +289,7 @@ async def start_discovery(options: "Options", on_end: Callable[[], None]) -> Run
 async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> int:
     """Run a service until it stops or a signal arrives, and return the exit status."""
     loop = asyncio.get_running_loop()
+    reap_orphans()
     loop.set_exception_handler(_on_loop_exception)
     ended = asyncio.Event()
     starting = asyncio.ensure_future(start_one(ended.set))

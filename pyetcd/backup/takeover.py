@@ -9,14 +9,15 @@
    into place. After a crash, the takeover resumes at this step.
 
 Only files move, because the directories may be mount points. A separate log directory may be on
-another file system, so it has its own `.takeover` and `etcd-original`.
+another file system, so it has its own `.takeover` and `etcd-original`. If `member` is on another
+one, they are inside it.
 """
 
 import logging
-import os
 import secrets
 import shutil
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -27,12 +28,13 @@ from pyetcd.backup.errors import BackupError
 from pyetcd.backup.etcd.files import Data, check_stopped, read_etcd_member
 from pyetcd.backup.etcd.log import has_log, read_member_id
 from pyetcd.base.passwords import hash_password
-from pyetcd.base.system.files import create_private, flush_directory, flush_file
+from pyetcd.base.system.files import create_private, flush_directory, flush_file, is_mount_point
 from pyetcd.config import Config
 from pyetcd.moved import logger_name
 from pyetcd.server.memory.plan import Plan
 from pyetcd.server.startup.data_dir import ETCD_ORIGINAL, TAKEOVER
 from pyetcd.server.startup.identity import BootstrapError
+from pyetcd.server.startup.volumes import require_no_data_elsewhere
 from pyetcd.v3.history_limits import limit_for_takeover
 from pyetcd.v3.machine.loading import Trimmer
 from raft import DiskStorage, StorageConfig, lock_storage
@@ -50,6 +52,8 @@ def take_over(config: Config, memory: Plan) -> None:
 
     Raises BootstrapError, RaftError or OSError, after which it can be called again.
     """
+    # Messages must not depend on a working directory that the reader may not know.
+    config = replace(config, data_dir=config.data_dir.absolute())
     try:
         _Takeover(config, memory).run()
     except (BackupError, ValueError) as error:
@@ -65,10 +69,11 @@ class _Takeover:
     def __init__(self, config: Config, memory: Plan) -> None:
         self._config, self._memory = config, memory
         data_dir, wal_dir = config.data_dir, config.wal_dir.resolve()
-        is_separate = wal_dir != data_dir.resolve() / "member" / "wal" or os.path.ismount(wal_dir)
+        is_separate = wal_dir != data_dir.resolve() / "member" / "wal" or is_mount_point(wal_dir)
         self._storage = StorageConfig(data_dir, wal_dir if is_separate else None)
-        # The data directory comes last, because its contents show which steps are complete.
-        self._roots = [wal_dir, data_dir] if is_separate else [data_dir]
+        self._home = config.member_dir if _is_on_another_mount(config.member_dir) else data_dir
+        # That directory comes last, because its contents show which steps are complete.
+        self._roots = [wal_dir, self._home] if is_separate else [self._home]
         self._database = self._storage.snapshot_path / "db"
 
     def run(self) -> None:
@@ -79,8 +84,9 @@ class _Takeover:
             elif not DiskStorage.exists(storage):
                 if self._database.exists():
                     raise self._missing_log()
+                require_no_data_elsewhere(config.data_dir)
                 log.warning("there is no data of etcd to take over in %s", config.data_dir)
-        if self._is_committed() and (config.data_dir / TAKEOVER).exists():
+        if self._is_committed() and (self._home / TAKEOVER).exists():
             if not (DiskStorage.exists(self._within(_NEW_FILES)) or DiskStorage.exists(storage)):
                 raise self._missing_log()
             with lock_storage(storage, any_format=True):
@@ -111,10 +117,11 @@ class _Takeover:
         data, member_ids = read_etcd_member(
             self._storage.snapshot_path, wal_dir, trimmer=trimmer, hasher=hasher
         )
-        if member_ids != {read_member_id(wal_dir)}:
+        if member_ids != (own := {read_member_id(wal_dir)}):
+            others = ", ".join(f"{member_id:x}" for member_id in sorted(member_ids - own))
             raise ValueError(
-                "it belongs to a cluster with other members; remove them with etcdctl member"
-                " remove, or migrate the whole cluster with pyetcdctl snapshot restore"
+                f"it belongs to a cluster with other members ({others}); remove them with etcdctl"
+                " member remove, or migrate the whole cluster with pyetcdctl snapshot restore"
             )
         _, v2, v3 = data
         size, overcounted = v2.size + v3.size, v2.overcounted_size + v3.overcounted_size
@@ -149,7 +156,7 @@ class _Takeover:
         summary = create_members(data, [member], skipped_revisions=0, is_complete=True)
         for remark in summary.access_remarks:
             log.warning("%s", remark)
-        notice = config.data_dir / TAKEOVER / "notice"
+        notice = self._home / TAKEOVER / "notice"
         with create_private(notice) as file:
             file.write(_NOTICE)
             flush_file(file)
@@ -172,15 +179,14 @@ class _Takeover:
             for path in _files(new):
                 path.rename(directory / path.name)
             flush_directory(directory)
-        original = self._within(ETCD_ORIGINAL)
-        swap = f"{self._config.member_dir} with {original.directory / 'member'}"
-        if original.wal_directory is not None:
-            swap += f", and the files in {self._config.wal_dir} with those in {original.wal_path}"
+        swaps = (
+            f"the files in {own} with those in {old}" for own, old in self._pairs(ETCD_ORIGINAL)
+        )
         log.warning(
             "took over the data of etcd, and kept the original in %s; to return to etcd, which"
             " discards all later writes, stop pyetcd and replace %s",
-            original.directory,
-            swap,
+            self._home / ETCD_ORIGINAL,
+            ", and ".join(swaps),
         )
         self._remove(TAKEOVER)
 
@@ -200,12 +206,12 @@ class _Takeover:
             raise ValueError("another process has just changed it; stop etcd, and start again")
 
     def _missing_log(self) -> ValueError:
-        return ValueError(f"there is no log in {self._config.wal_dir}; set --wal-dir as for etcd")
+        return ValueError(f"there is no log in {self._storage.wal_path}; set --wal-dir as for etcd")
 
     def _within(self, name: str) -> StorageConfig:
         """Return the member's layout, moved into a subdirectory of each root."""
         wal_dir = self._storage.wal_directory
-        return StorageConfig(self._storage.directory / name, wal_dir / name if wal_dir else None)
+        return StorageConfig(self._home / name, wal_dir / name if wal_dir else None)
 
     def _pairs(self, name: str) -> Iterator[tuple[Path, Path]]:
         """Yield the snapshot and log directories, each with its counterpart within `name`."""
@@ -216,6 +222,12 @@ class _Takeover:
         for path in (root / name for root in self._roots for name in names):
             if path.exists():
                 shutil.rmtree(path)
+
+
+def _is_on_another_mount(directory: Path) -> bool:
+    if not directory.exists():
+        return False
+    return is_mount_point(directory) or directory.stat().st_dev != directory.parent.stat().st_dev
 
 
 def _files(directory: Path) -> list[Path]:

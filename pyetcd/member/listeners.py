@@ -159,6 +159,8 @@ class Listeners:
             text = "securely" if is_secure(url) else "insecurely; this is strongly discouraged!"
             fields = {"traffic": "grpc+http", "address": url.partition("://")[2]}
             log.log(level, "serving client traffic %s", text, extra={"fields": fields})
+        # Testcontainers for Node.js waits for this one.
+        log.log(level, "grpc service status changed", extra={"fields": {"status": "SERVING"}})
 
     def connect_client(self) -> asyncio.Protocol:
         return cast(asyncio.Protocol, self.clients.connect())

@@ -460,7 +460,8 @@ async def _wait_for_last_write(storage: raft.StorageConfig) -> None:
 
 
 async def _take_over_if_needed(config: Config, environment: Environment) -> None:
-    if config.takes_over_data_dir or (config.data_dir / TAKEOVER).exists():
+    places = config.data_dir, config.member_dir
+    if config.takes_over_data_dir or any((place / TAKEOVER).exists() for place in places):
         # Import lazily to keep startup fast.
         from pyetcd.backup.takeover import take_over
 

@@ -136,6 +136,7 @@ def test_start_logs_the_lines_that_scripts_wait_for(tmp_path: Path):
                 "listening for peers on",
                 "listening for client requests on",
                 "ready to serve client requests",
+                '"status":"SERVING"',
                 "serving client traffic insecurely; this is strongly discouraged!",
             ):
                 wait_for(lambda m=member, text=line: text in m.log, 30, f"{member.name}: {line}")

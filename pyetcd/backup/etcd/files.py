@@ -20,6 +20,7 @@ from crc32c import crc32c
 from pyetcd.backup.errors import BackupError
 from pyetcd.backup.etcd.alarms import Alarms
 from pyetcd.backup.etcd.log import read_entries
+from pyetcd.backup.etcd.members import SavedMembers
 from pyetcd.backup.etcd.v2 import V2Replay
 from pyetcd.base.bbolt import Database, is_database
 from pyetcd.base.scheduler import finish
@@ -198,10 +199,11 @@ def _replay(
     entries = read_entries(log, first, is_needed)
     v2_replay = V2Replay(snapshot.data, saved.index)
     changes: list[tuple[RequestHeader | None, Message, Command]] = []
-    alarms = Alarms(database)
+    alarms, members = Alarms(database), SavedMembers(database, applied)
     for entry in entries:
         if entry.type != _NORMAL:
-            v2_replay.change_members(MemberChange.decode(entry.data), entry.index)
+            if not members.rejects(change := MemberChange.decode(entry.data), entry.index):
+                v2_replay.change_members(change, entry.index)
             continue
         request = LoggedRequest.decode(entry.data)
         if request.v2:

@@ -20,8 +20,8 @@ from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.users import V2Auth
 
 # The `MemberChange` types that do not add a member
-_REMOVE: Final = 1
-_UPDATE: Final = 2
+REMOVE: Final = 1
+UPDATE: Final = 2
 # The expiration time that etcd records for nodes without a TTL
 _PERMANENT: Final = "0001-01-01T00:00:00Z"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -66,11 +66,11 @@ class V2Replay:
     def change_members(self, change: MemberChange, raft_index: int) -> None:
         """Record a membership change, and advance the index for the keys that etcd writes."""
         if raft_index >= self._first_index:
-            if change.type == _REMOVE:
+            if change.type == REMOVE:
                 self.member_ids.discard(change.nodeID)
-            elif change.type != _UPDATE:
+            elif change.type != UPDATE:
                 self.member_ids.add(change.nodeID)
-            for _ in range(2 if change.type == _REMOVE else 1):
+            for _ in range(2 if change.type == REMOVE else 1):
                 self._keys.advance_index()
 
     def finish(self) -> V2State:

@@ -6,6 +6,7 @@ be merged, because the client, which needs this module, is also shipped without 
 
 import errno
 import os
+import re
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -127,3 +128,17 @@ def descriptor_of(path: Path) -> int | None:
             break
         path = path.parent / path.readlink()
     return None
+
+
+def is_mount_point(path: Path) -> bool:
+    """Unlike `os.path.ismount`, this also finds a bind mount within one file system on Linux."""
+    if os.path.ismount(path):
+        return True
+    escaped = re.sub(
+        rb"[ \t\n\\]", lambda found: b"\\%03o" % found[0][0], os.fsencode(os.path.realpath(path))
+    )
+    try:
+        mounts = Path("/proc/self/mountinfo").read_bytes()
+    except OSError:
+        return False
+    return any(line.split(b" ")[4:5] == [escaped] for line in mounts.splitlines())

@@ -48,6 +48,7 @@ class LogEntry(RareMessage):
 class MemberChange(RareMessage):
     type: int = field(2, INT64)
     nodeID: int = field(3, UINT64)
+    context: bytes = field(4, bytes)  # the member as JSON
 
 
 class RequestHeader(RareMessage):

@@ -10,6 +10,7 @@ from typing import Final
 
 from pyetcd.config import AUTO, Config
 from pyetcd.server.startup.identity import BootstrapError
+from pyetcd.server.startup.volumes import check_unused_volumes
 from raft import DiskStorage, StorageConfig
 
 # The subdirectory where a restore stages a member's files
@@ -21,9 +22,6 @@ SET_ASIDE: Final = "set-aside"
 # The subdirectories where a takeover stages its files, and keeps etcd's; see `takeover.py`
 TAKEOVER: Final = ".takeover"
 ETCD_ORIGINAL: Final = "etcd-original"
-# The default data directories of our image and Bitnami's. Compose files for the latter set none.
-IMAGE_DATA_DIR: Final = Path("/var/lib/pyetcd")
-BITNAMI_DATA_DIR: Final = Path("/bitnami/etcd/data")
 # The magic bytes at the start of a pyetcd 0.1 log file
 _OLD_LOG: Final = b"raftwal\1"
 
@@ -108,20 +106,4 @@ def find_other_log(config: Config) -> str:
             f"{config.member_dir} exists, but there is no log in {config.wal_dir}; if this member"
             " has run before, stop it, and start it with its old --wal-dir"
         )
-    return _check_bitnami_volume() if config.data_dir == IMAGE_DATA_DIR else ""
-
-
-def _check_bitnami_volume() -> str:
-    """Return a warning if the volume is empty. Raises BootstrapError if it may have data."""
-    advice = f"the data directory is {IMAGE_DATA_DIR}; set ETCD_DATA_DIR={BITNAMI_DATA_DIR}"
-    volume = BITNAMI_DATA_DIR.parent
-    try:
-        (BITNAMI_DATA_DIR / "member").stat()
-    except FileNotFoundError:
-        return f"{volume} is not used, because {advice}" if volume.exists() else ""
-    except PermissionError:
-        pass  # etcd has made the directory private.
-    raise BootstrapError(
-        f"refusing to start empty beside the data in {volume}: {advice}, and to convert the data"
-        " of etcd, ETCD_TAKE_OVER_DATA_DIR=true"
-    )
+    return check_unused_volumes(config.data_dir)

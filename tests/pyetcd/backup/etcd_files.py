@@ -56,8 +56,8 @@ def write_log(data_dir: Path, records: Iterable[tuple[int, bytes]]) -> Path:
     return path
 
 
-def write_database(data_dir: Path, store: Store, raft_index: int) -> None:
-    file = DatabaseFile(store.freeze(), V3Auth(), Membership(1), raft_index, 1)
+def write_database(data_dir: Path, store: Store, raft_index: int, cluster=None) -> None:
+    file = DatabaseFile(store.freeze(), V3Auth(), cluster or Membership(1), raft_index, 1)
     for _ in file.prepare():
         pass
     path = data_dir / "member" / "snap" / "db"

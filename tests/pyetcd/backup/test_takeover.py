@@ -26,6 +26,7 @@ from pyetcd.protocol.messages.auth_service import (
 )
 from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest, RequestOp, TxnRequest
 from pyetcd.protocol.messages.storage import LogEntry, LoggedRequest, LogMetadata, MemberChange
+from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.memory.plan import plan_for
 from pyetcd.server.startup.data_dir import UNFINISHED
 from pyetcd.v3.store import Store
@@ -149,9 +150,11 @@ def test_takeover_continues_after_a_failure_at_any_step(
     assert outcomes == {False, True}
 
 
-def test_flag_changes_nothing_without_data_of_etcd(tmp_path: Path, caplog) -> None:
-    take_over(config_of(tmp_path), MEMORY)
-    assert "no data of etcd" in caplog.text
+def test_flag_changes_nothing_without_data_of_etcd(tmp_path: Path, caplog, monkeypatch) -> None:
+    monkeypatch.setattr("pyetcd.server.startup.volumes.ROOT", tmp_path)
+    monkeypatch.chdir(tmp_path)
+    take_over(config_of(Path()), MEMORY)
+    assert f"no data of etcd to take over in {tmp_path}/data" in caplog.text
     assert not any(tmp_path.iterdir())
     config = etcd_member(tmp_path)
     take_over(config, MEMORY)
@@ -410,3 +413,42 @@ def test_history_is_limited_while_it_is_loaded(tmp_path, caplog, first_read) -> 
     else:
         assert 192 <= store.compact_revision <= 195
         assert peak < 25_000_000, "the history has 40 MB"
+
+
+def test_takeover_above_the_data_is_refused_until_the_path_is_corrected(tmp_path: Path) -> None:
+    config = etcd_member(tmp_path / "etcd")
+    assert_refused(replace(config, data_dir=tmp_path / "etcd"), f"--data-dir={config.data_dir},")
+    take_over(config, MEMORY)
+    assert_converted(config)
+
+
+@pytest.mark.parametrize(
+    ("applied", "saved", "url", "is_alone"),
+    [
+        (2, [7], "http://8", True),
+        (1, [7], "http://7", True),
+        (1, [7], "http://8", False),
+        (2, [7, 8], "http://8", False),
+    ],
+)
+def test_member_counts_unless_etcd_has_rejected_it(tmp_path, applied, saved, url, is_alone) -> None:
+    context = b'{"peerURLs": ["%b"]}' % url.encode()
+    config = etcd_member(tmp_path, changes=[(ADD, 7), (ADD, 8, context)])
+    shutil.rmtree(config.member_dir / "snap")
+    members = {number: Member(number, "", (f"http://{number}",)) for number in saved}
+    write_database(config.data_dir, Store(), applied, Membership(1, members))
+    if is_alone:
+        take_over(config, MEMORY)
+        assert read_member(storage_of(config)).v3.store.key_count == 1
+    else:
+        assert_refused(config, r"other members \(8\)")
+
+
+@pytest.mark.slow
+def test_no_file_leaves_a_member_directory_that_is_a_mount_point(config, monkeypatch, caplog):
+    monkeypatch.setattr("os.path.ismount", lambda path: path == config.member_dir)
+    take_over(config, MEMORY)
+    assert_converted(config)
+    original = config.member_dir / "etcd-original" / "member" / "snap"
+    assert (original / "db").exists()
+    assert f"the files in {config.member_dir / 'snap'} with those in {original}" in caplog.text

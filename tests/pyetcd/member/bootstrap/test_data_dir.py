@@ -1,13 +1,12 @@
 """Tests of data directories that were used before."""
 
 from contextlib import nullcontext
-from pathlib import Path, PosixPath
+from pathlib import Path
 
 import pytest
 
 from pyetcd.config import parse
 from pyetcd.member.bootstrap import BootstrapError, Use, used_as
-from pyetcd.server.startup import data_dir
 from pyetcd.server.startup.data_dir import UNFINISHED, find_other_log
 from raft import DiskStorage, StorageConfig
 
@@ -55,22 +54,6 @@ def test_member_in_a_subdirectory_is_reported(tmp_path: Path) -> None:
     assert "there is no log" in find_other_log(config)
 
 
-def test_image_never_starts_empty_beside_bitnami_data(tmp_path: Path, monkeypatch) -> None:
-    image = (Path(__file__).parents[4] / "Containerfile").read_text()
-    assert f"ETCD_DATA_DIR={data_dir.IMAGE_DATA_DIR} " in image
-    default, bitnami = tmp_path / "default", tmp_path / "bitnami" / "data"
-    monkeypatch.setattr(data_dir, "IMAGE_DATA_DIR", default)
-    monkeypatch.setattr(data_dir, "BITNAMI_DATA_DIR", bitnami)
-    config = parse([f"--data-dir={default}"], {})
-    assert find_other_log(config) == ""
-    bitnami.mkdir(parents=True)
-    assert f"set ETCD_DATA_DIR={bitnami}" in find_other_log(config)
-    (bitnami / "member").mkdir()
-    with pytest.raises(BootstrapError, match=f"set ETCD_DATA_DIR={bitnami}"):
-        find_other_log(config)
-    assert find_other_log(parse([f"--data-dir={tmp_path}/chosen"], {})) == ""
-
-
 def test_interrupted_restore_is_not_treated_as_an_empty_member(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
     config = parse(["-data-dir", str(tmp_path / "data"), "-wal-dir", str(wal)], {})
@@ -78,17 +61,6 @@ def test_interrupted_restore_is_not_treated_as_an_empty_member(tmp_path: Path) -
         (directory / UNFINISHED).mkdir(parents=True)
         with pytest.raises(BootstrapError, match=f"the restore of {directory} is incomplete"):
             find_other_log(config)
-
-
-def test_unreadable_bitnami_volume_is_assumed_to_have_data(tmp_path: Path, monkeypatch) -> None:
-    class Private(PosixPath):
-        def stat(self, **_):
-            raise PermissionError  # A file mode would not stop root.
-
-    monkeypatch.setattr(data_dir, "IMAGE_DATA_DIR", tmp_path)
-    monkeypatch.setattr(data_dir, "BITNAMI_DATA_DIR", Private(tmp_path, "bitnami", "data"))
-    with pytest.raises(BootstrapError, match="refusing to start empty"):
-        find_other_log(parse([f"--data-dir={tmp_path}"], {}))
 
 
 @pytest.mark.parametrize(

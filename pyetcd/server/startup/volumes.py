@@ -1,0 +1,92 @@
+"""Keeps a member from starting empty while its data is in one of the usual other places."""
+
+import os
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from pyetcd.base.system.files import is_mount_point
+from pyetcd.server.startup.identity import BootstrapError
+
+ROOT: Final = Path("/")
+# The default data directory of our image, and the volume of Bitnami's
+IMAGE_DATA_DIR: Final = "var/lib/pyetcd"
+_BITNAMI: Final = "bitnami/etcd"
+# The working directory of etcd's image and ours. Debian's etcd has its data below it.
+_ETCD_HOME: Final = "var/lib/etcd"
+_VOLUMES: Final = (_BITNAMI, _ETCD_HOME, "etcd-data")
+# Directories that never hold the current data of a member
+_IGNORED: Final = ("lost+found", "etcd-original", "set-aside", "member")
+_DEPTH: Final = 3
+
+
+def require_no_data_elsewhere(data_dir: Path) -> None:
+    """Raise BootstrapError if a takeover was probably meant for another directory."""
+    places = [data_dir, *(ROOT / name for name in _VOLUMES)]
+    # The default data directory is NAME.etcd in the working directory.
+    places += [*Path().glob("*.etcd"), *ROOT.glob("*.etcd")]
+    if data_dir.name == "member":
+        places.append(data_dir.parent)
+    _refuse(data_dir, places, "or turn off --take-over-data-dir to start without that data")
+
+
+def check_unused_volumes(data_dir: Path) -> str:
+    """Return a warning if the image ignores a volume. Raises BootstrapError if it may have data."""
+    if data_dir != ROOT / IMAGE_DATA_DIR:
+        return ""
+    volumes = [ROOT / name for name in _VOLUMES] if _is_in_image() else [ROOT / _BITNAMI]
+    _refuse(data_dir, volumes, "and to convert the data of etcd, ETCD_TAKE_OVER_DATA_DIR=true")
+    for volume in filter(is_mount_point, volumes):
+        return (
+            f"the volume at {volume} is not used, because the data directory is {data_dir}; set"
+            f" ETCD_DATA_DIR={volume / 'data' if volume == ROOT / _BITNAMI else volume}"
+        )
+    return ""
+
+
+def keep_former_working_directory(data_dir: Path) -> None:
+    """Find a volume whose relative path was meant for the image of 1.7, which worked in /."""
+    if data_dir.is_absolute() or not _is_in_image() or os.path.exists(data_dir / "member"):
+        return
+    parts = [ROOT / path for path in (data_dir, *data_dir.parents)[:-1]]
+    if os.path.exists(ROOT / data_dir / "member") or any(map(is_mount_point, parts)):
+        os.chdir(ROOT)
+
+
+def _is_in_image() -> bool:
+    try:
+        return Path.cwd() == ROOT / _ETCD_HOME and (ROOT / IMAGE_DATA_DIR).is_dir()
+    except OSError:
+        return False
+
+
+def _refuse(data_dir: Path, places: Iterable[Path], advice: str) -> None:
+    found = [each for place in places for each in _find_data(place.absolute(), _DEPTH)]
+    if found := [each for each in found if each[0] != data_dir.absolute()]:
+        path, is_readable = max(found, key=lambda each: each[1])
+        what = f"the data in {path}" if is_readable else f"{path}, which this user cannot read"
+        raise BootstrapError(
+            f"refusing to start empty in {data_dir.absolute()} beside {what}; set"
+            f" ETCD_DATA_DIR={path} or --data-dir={path}, {advice}"
+        )
+
+
+def _find_data(directory: Path, depth: int) -> Iterator[tuple[Path, bool]]:
+    """Yield each data directory with True, and each private one, as etcd's are, with False."""
+    try:
+        names = sorted(os.listdir(directory))
+        if "member" in names and _has_files(directory / "member"):
+            yield directory, True
+    except PermissionError:
+        yield directory, False
+        return
+    except OSError:
+        return
+    for name in names:
+        if depth and name not in _IGNORED and not name.startswith("."):
+            yield from _find_data(directory / name, depth - 1)
+
+
+def _has_files(member_dir: Path) -> bool:
+    os.listdir(member_dir)  # Unlike `glob`, this raises PermissionError.
+    return any(member_dir.glob("wal/*.wal")) or (member_dir / "snap" / "db").exists()

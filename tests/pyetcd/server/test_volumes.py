@@ -1,0 +1,96 @@
+"""A member does not start empty beside its data. `make test-containers` uses the real image."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from pyetcd.config import parse
+from pyetcd.server.startup import volumes
+from pyetcd.server.startup.data_dir import find_other_log
+from pyetcd.server.startup.identity import BootstrapError
+
+IMAGE = (Path(__file__).parents[3] / "Containerfile").read_text()
+
+
+@pytest.fixture
+def root(tmp_path, monkeypatch):
+    """The directories of the image, with its working directory."""
+    for name in (volumes.IMAGE_DATA_DIR, "var/lib/etcd", "bitnami/etcd/data", "etcd-data", "data"):
+        assert f" /{name}" in IMAGE
+        (tmp_path / name).mkdir(parents=True)
+    assert f"ETCD_DATA_DIR=/{volumes.IMAGE_DATA_DIR} " in IMAGE
+    monkeypatch.setattr(volumes, "ROOT", tmp_path)
+    monkeypatch.chdir(tmp_path / IMAGE.partition("\nWORKDIR /")[2].split()[0])
+    return tmp_path
+
+
+def with_data(directory, file="wal/0.wal"):
+    (directory / "member" / file).parent.mkdir(parents=True)
+    (directory / "member" / file).touch()
+    return directory
+
+
+def start_with_defaults(root):
+    return find_other_log(parse([f"--data-dir={root / volumes.IMAGE_DATA_DIR}"], {}))
+
+
+USUAL = ["bitnami/etcd/data", "var/lib/etcd", "var/lib/etcd/default", "etcd-data"]
+
+
+@pytest.mark.parametrize("file", ["wal/0.wal", "snap/db"])
+@pytest.mark.parametrize("place", [*USUAL, "data/etcd/data", "default.etcd"])
+def test_takeover_names_the_directory_that_has_the_data(root, place, file):
+    with_data(root / "data" / "etcd-original")
+    volumes.require_no_data_elsewhere(root / "data")
+    with_data(root / place, file)
+    with pytest.raises(BootstrapError, match=f"set ETCD_DATA_DIR={root / place} "):
+        volumes.require_no_data_elsewhere(root / "data")
+
+
+@pytest.mark.parametrize("place", USUAL)
+def test_default_directory_of_the_image_is_refused_beside_data(root, place, monkeypatch):
+    assert start_with_defaults(root) == ""
+    with_data(root / place)
+    with pytest.raises(BootstrapError, match=f"set ETCD_DATA_DIR={root / place} "):
+        start_with_defaults(root)
+    assert find_other_log(parse([f"--data-dir={root}/chosen"], {})) == ""
+    if "bitnami" not in place:
+        monkeypatch.chdir(root)  # A machine may run both etcd and pyetcd.
+        assert start_with_defaults(root) == ""
+
+
+def test_unused_volume_causes_a_warning(root, monkeypatch):
+    monkeypatch.setattr("os.path.ismount", lambda path: path == root / "bitnami/etcd")
+    assert start_with_defaults(root).endswith(f"ETCD_DATA_DIR={root}/bitnami/etcd/data")
+
+
+def test_private_directory_is_assumed_to_have_data(root, monkeypatch):
+    def listdir(path, original=os.listdir):
+        if Path(path).name in ("lost+found", "private"):
+            raise PermissionError  # A file mode would not stop root.
+        return original(path)
+
+    monkeypatch.setattr(os, "listdir", listdir)
+    (root / "etcd-data" / "lost+found").mkdir()
+    assert start_with_defaults(root) == ""
+    (root / "etcd-data" / "private").mkdir()
+    with pytest.raises(BootstrapError, match="private, which this user cannot read"):
+        start_with_defaults(root)
+
+
+@pytest.mark.parametrize(
+    ("places", "mounted", "expected"),
+    [
+        ([], "", "var/lib/etcd"),
+        (["data/a"], "", ""),
+        ([], "data", ""),
+        (["data/a", "var/lib/etcd/data/a"], "data", "var/lib/etcd"),
+    ],
+)
+def test_relative_path_still_finds_a_volume_of_1_7(root, monkeypatch, places, mounted, expected):
+    monkeypatch.setattr("os.path.ismount", lambda path: path == root / mounted)
+    for place in places:
+        with_data(root / place)
+    volumes.keep_former_working_directory(Path("data/a"))
+    assert Path.cwd() == root / expected

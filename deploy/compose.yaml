@@ -6,7 +6,11 @@ x-member: &member
   image: pyetcd
   pull_policy: never # the image is not published, so build it first
   restart: always
-  healthcheck: {test: [CMD, etcdctl, endpoint, health], interval: 30s}
+  healthcheck:
+    # Requests /readyz with bash, because starting etcdctl this often would cost much more CPU time.
+    test: [CMD, bash, -c, 'exec <>/dev/tcp/127.0.0.1/2379 && printf "GET /readyz HTTP/1.0\r\n\r\n" >&0 && grep -q "^HTTP.* 200"']
+    interval: 3s
+    retries: 30
   environment:
     ETCD_INITIAL_CLUSTER: etcd0=http://etcd0:2380,etcd1=http://etcd1:2380,etcd2=http://etcd2:2380
     ETCD_INITIAL_CLUSTER_STATE: auto
@@ -14,9 +18,9 @@ x-member: &member
     ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
     ETCD_ENABLE_V2: "false"
     ETCD_AUTO_COMPACTION_BYTES: 64MiB # bounds the history that is over an hour old
-    # Applies only when the cluster is first created.
-    ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:?set it to a password for the user root}
-    # For the health check, and for `podman compose exec etcd0 etcdctl`.
+    # Applies only when the cluster is first created. Compose needs it for every command, and reads it from .env.
+    ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:?write ETCD_ROOT_PASSWORD=PASSWORD to the file .env beside compose.yaml}
+    # For `docker compose exec etcd0 etcdctl`.
     ETCDCTL_USER: root:${ETCD_ROOT_PASSWORD:-}
 
 services:

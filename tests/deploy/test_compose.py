@@ -28,7 +28,7 @@ def test_members_find_each_other_by_their_service_names() -> None:
     assert len({config.initial_cluster_token for config in configs().values()}) == 1
 
 
-def test_members_require_the_password_that_the_health_check_uses() -> None:
+def test_members_require_the_password_that_etcdctl_uses() -> None:
     assert "${ETCD_ROOT_PASSWORD:?" in TEXT, "an empty password would leave the cluster open"
     for name, config in configs().items():
         assert config.root_password is not None

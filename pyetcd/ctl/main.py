@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from pyetcd.base.system.first_process import leave_first_process
+from pyetcd.base.system.first_process import leave_first_process, protect_member
 from pyetcd.base.system.process import open_standard_streams
 from pyetcd.ctl import synonyms
 from pyetcd.ctl.commands import GROUPS, SHARED, V2, V3, Commands
@@ -225,6 +225,7 @@ pyetcdctl_v2: Final = GoGroup(
 
 def main() -> None:
     leave_first_process()
+    protect_member()
     # A short command creates too little garbage for a collection to be worth its time.
     gc.set_threshold(_OBJECTS_PER_COLLECTION)
     prepare_streams()

@@ -8,7 +8,7 @@ from typing import ClassVar, Final
 
 import click
 
-from pyetcd.base.system.first_process import leave_first_process
+from pyetcd.base.system.first_process import leave_first_process, protect_member
 from pyetcd.ctl.completion import completion
 from pyetcd.ctl.data_dir import backup
 from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, duration, number, string, switch
@@ -133,6 +133,7 @@ for command in (snapshot, hash_kv, defrag, migrate, backup, version, completion)
 
 def main() -> None:
     leave_first_process()
+    protect_member()
     prepare_streams()
     sys.exit(execute(etcdutl, sys.argv[1:]))
 

@@ -6,6 +6,7 @@ The kernel drops the signals that process 1 does not handle, and makes it the pa
 import os
 import signal
 import sys
+from contextlib import suppress
 from typing import Final
 
 # The `si_code` of a signal from a terminal, which the whole process group receives
@@ -43,3 +44,11 @@ def reap_orphans() -> None:
     """Let a server remain process 1, for tools that watch it. It gets no status of any child."""
     if sys.platform == "linux" and os.getpid() == 1:
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+
+
+def protect_member() -> None:
+    """In a member's container, make the kernel kill this process first when memory runs out."""
+    with suppress(OSError), open("/proc/1/comm", "rb") as name:
+        if name.read() in (b"etcd\n", b"pyetcd\n"):
+            with open("/proc/self/oom_score_adj", "wb") as score:
+                score.write(b"1000")

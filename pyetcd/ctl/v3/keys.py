@@ -104,17 +104,19 @@ def get(
             request.revision = await find_revision(cluster, at)
         answer = await cluster.call(request, rpc.RangeResponse)
         ttls = await read_ttls(cluster, answer.kvs) if ttl else {}
-        lines: list[str] = []
-        for kv in answer.kvs:
-            lines += kv_lines(kv, settings.hex, keys=not print_value_only)
-            lines += [str(ttls[kv.lease])] if ttl else []
+
+        def lines() -> Iterable[str]:
+            for kv in answer.kvs:
+                yield from kv_lines(kv, settings.hex, keys=not print_value_only)
+                yield from [str(ttls[kv.lease])] if ttl else []
+
         if ttl and form == "json":
             fields = go_fields(answer)
             for kv, shown in zip(answer.kvs, fields.get("kvs", ()), strict=True):
                 shown["ttl"] = ttls[kv.lease]
             show_json(fields)
         else:
-            show(settings, answer, lines, fields=answer_fields(answer, ttls))
+            show(settings, answer, lines(), fields=answer_fields(answer, ttls))
         if not answer.kvs and not answer.count:
             if sys.stderr.isatty() and not request.range_end:
                 await _note_folder(cluster, request.key)

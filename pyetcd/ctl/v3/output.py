@@ -202,27 +202,28 @@ def answer_lines(answer: KeysAnswer, as_hex: bool) -> list[str]:
             return lines
 
 
-def answer_fields(
-    answer: KeysAnswer, ttls: Mapping[int, int] | None = None
-) -> list[tuple[str, object]]:
-    """Render a response in the `fields` format. `ttls` maps leases to their remaining TTLs."""
-    fields = header_fields(answer)
+def answer_fields(answer: KeysAnswer, ttls: Mapping[int, int] | None = None) -> Fields:
+    """Render a response in the `fields` format. `ttls` maps leases to their remaining TTLs.
+
+    This is lazy, because the fields take more memory than the response, and are rarely printed.
+    """
+    yield from header_fields(answer)
     match answer:
         case rpc.RangeResponse():
             for kv in answer.kvs:
-                fields += kv_fields(kv)
-                fields += [("TTL", ttls[kv.lease])] if ttls else []
-            return [*fields, ("More", answer.more), ("Count", answer.count)]
+                yield from kv_fields(kv)
+                yield from [("TTL", ttls[kv.lease])] if ttls else []
+            yield from [("More", answer.more), ("Count", answer.count)]
         case rpc.PutResponse():
-            return [*fields, *(kv_fields(answer.prev_kv, "Prev") if answer.prev_kv else ())]
+            yield from kv_fields(answer.prev_kv, "Prev") if answer.prev_kv else ()
         case rpc.DeleteRangeResponse():
-            deleted = [field for kv in answer.prev_kvs for field in kv_fields(kv, "Prev")]
-            return [*fields, ("Deleted", answer.deleted), *deleted]
+            yield "Deleted", answer.deleted
+            for kv in answer.prev_kvs:
+                yield from kv_fields(kv, "Prev")
         case rpc.TxnResponse():
-            fields.append(("Succeeded", answer.succeeded))
+            yield "Succeeded", answer.succeeded
             for operation in answer.responses:
-                fields += answer_fields(chosen(operation))
-            return fields
+                yield from answer_fields(chosen(operation))
 
 
 def chosen(operation: rpc.ResponseOp) -> KeysAnswer:

@@ -41,7 +41,7 @@ def main() -> int:
         print(f"machines: {reason or 'needs version 2 of cgroups'}", file=sys.stderr)
         return 2
     try:
-        image.build(say, is_compiled=flags.compiled)
+        image.build(is_compiled=flags.compiled)
     except subprocess.CalledProcessError as error:
         print(f"{error.stdout}\nmachines: cannot build the image: {error}", file=sys.stderr)
         return 2

@@ -2,14 +2,12 @@
 
 import platform
 import shutil
-import subprocess
-import sys
 import tempfile
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from scripts.harness.releases import PREVIOUS, RELEASES, ROOT
+from scripts.machines.building import PIP, bootstrap, run, stage, wheel_options
 
 CACHE: Final = ROOT / "build" / "machines"
 SYSTEM: Final = CACHE / "system"
@@ -32,30 +30,20 @@ _SETUP: Final = """
     : > /etc/machine-id
     ln -sf /dev/null /etc/systemd/system/console-getty.service
     rm -f /etc/systemd/system/timers.target.wants/* /var/cache/apt/archives/*.deb"""
-_PIP: Final = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
-_PLATFORMS: Final = ("manylinux2014", *(f"manylinux_2_{minor}" for minor in range(17, 37)))
 
 
-def build(say: Callable[[str], None], *, is_compiled: bool) -> None:
+def build(*, is_compiled: bool) -> None:
     """Bring the system and the wheels up to date with HEAD. Raises CalledProcessError."""
-
-    def stage(name: str, inputs: str, action: Callable[[], None]) -> None:
-        stamp = CACHE / f"{name}.stamp"
-        if not stamp.exists() or stamp.read_text() != inputs:
-            say(f"building {stamp.with_suffix('')}")
-            stamp.unlink(missing_ok=True)
-            action()
-            stamp.write_text(inputs)
-
-    CACHE.mkdir(parents=True, exist_ok=True)
     # Commits that change only tests or documents need no new wheels.
     built = "pyetcd", "raft", "pyproject.toml", "setup.py", "scripts/compiler"
-    trees = _run("git", "-C", ROOT, "ls-tree", "HEAD", *built)
+    trees = run("git", "-C", ROOT, "ls-tree", "HEAD", *built)
     old, new = (f"{sources} {is_compiled}" for sources in (OLD_COMMIT, trees))
-    stage(SYSTEM.name, f"{_SUITE} {_PACKAGES}", _bootstrap)
+    stage(
+        SYSTEM, f"{_SUITE} {_PACKAGES}", lambda: bootstrap(_SUITE, SYSTEM, f"--include={_PACKAGES}")
+    )
     _set_up()
-    stage(OLD_WHEELS.name, old, lambda: _build_wheels(OLD_COMMIT, OLD_WHEELS, is_compiled))
-    stage(NEW_WHEELS.name, new, lambda: _build_wheels("HEAD", NEW_WHEELS, is_compiled))
+    stage(OLD_WHEELS, old, lambda: _build_wheels(OLD_COMMIT, OLD_WHEELS, is_compiled))
+    stage(NEW_WHEELS, new, lambda: _build_wheels("HEAD", NEW_WHEELS, is_compiled))
 
 
 def nspawn() -> list[str]:
@@ -65,48 +53,27 @@ def nspawn() -> list[str]:
     return [str(loader), "--library-path", libraries, str(SYSTEM / "usr/bin/systemd-nspawn")]
 
 
-def _bootstrap() -> None:
-    shutil.rmtree(SYSTEM, ignore_errors=True)
-    # No mount or process outlives these namespaces.
-    _run(
-        *("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"),
-        *("debootstrap", "--variant=minbase", f"--include={_PACKAGES}", _SUITE, SYSTEM),
-    )
-
-
 def _set_up() -> None:
-    _run("chroot", SYSTEM, "/usr/bin/env", "-i", "PATH=/usr/sbin:/usr/bin", "sh", "-ec", _SETUP)
+    run("chroot", SYSTEM, "/usr/bin/env", "-i", "PATH=/usr/sbin:/usr/bin", "sh", "-ec", _SETUP)
     if not KEY.exists():
-        _run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "", "-f", KEY)
-    _run("install", "-D", "-m", "644", f"{KEY}.pub", SYSTEM / "home/admin/.ssh/authorized_keys")
+        run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "", "-f", KEY)
+    run("install", "-D", "-m", "644", f"{KEY}.pub", SYSTEM / "home/admin/.ssh/authorized_keys")
 
 
 def _build_wheels(commit: str, directory: Path, is_compiled: bool) -> None:
     shutil.rmtree(directory, ignore_errors=True)
     with tempfile.TemporaryDirectory() as scratch:
         archive, constraints = Path(scratch, "pyetcd.tar.gz"), Path(scratch, "constraints.txt")
-        _run("git", "-C", ROOT, "archive", "--output", archive, commit)
+        run("git", "-C", ROOT, "archive", "--output", archive, commit)
         constraints.write_text(
-            _run("git", "-C", ROOT, "show", f"{commit}:pyetcd/deployment/constraints.txt")
+            run("git", "-C", ROOT, "show", f"{commit}:pyetcd/deployment/constraints.txt")
         )
         variable = f"PYETCD_COMPILE={'1' if is_compiled else ''}"
-        _run("env", variable, *_PIP, "wheel", "--no-deps", "--wheel-dir", directory, archive)
-        _run(
-            *(*_PIP, "download", f"--dest={directory}", "--only-binary=:all:"),
+        run("env", variable, *PIP, "wheel", "--no-deps", "--wheel-dir", directory, archive)
+        run(
+            *(*PIP, "download", f"--dest={directory}"),
             f"--constraint={constraints}",
-            f"--python-version={'.'.join(map(str, PYTHON_VERSION))}",
-            *(f"--platform={name}_{platform.machine()}" for name in _PLATFORMS),
+            *wheel_options(platform.machine(), PYTHON_VERSION),
             "pip",
             *directory.iterdir(),
         )
-
-
-def _run(*command: str | Path) -> str:
-    return subprocess.run(
-        command,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        check=True,
-    ).stdout

@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 _CRITICAL: Final = "critical"
 # What every rollout causes for a while, and what depends on the machines instead of the folder
 _UNRELATED: Final = ("mixed_versions", "crl_mismatch", "slow_disk", "clock_skew")
-# No change is to blame for this either, but it announces further issues of its member.
-_LOW_SPACE: Final = "backup_space"
+# No change is to blame for these either, but they announce further issues of their member.
+_LOW_SPACE: Final = ("backup_space", "disk_space")
 
 
 class Issue(NamedTuple):
@@ -70,7 +70,7 @@ def find_regressions(
     return [
         issue
         for issue in after.issues
-        if issue.check not in (*_UNRELATED, _LOW_SPACE)
+        if issue.check not in (*_UNRELATED, *_LOW_SPACE)
         and not any(earlier.covers(issue) for earlier in before.issues)
         and (issue.stops_writes or not (issue.member in unwell or issue.member in faulty))
     ]

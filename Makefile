@@ -25,6 +25,7 @@ CONDA_RUNTIME := build/conda-wheel/runtime.stamp
 CONDA_WHEEL := build/conda-wheel/installed.stamp
 SEAWEEDFS := build/seaweedfs/installed.stamp
 NEWEST_ETCD := build/etcd/installed.stamp
+NODE := build/node/installed.stamp
 HELM := build/helm/installed.stamp
 PYTHON_ETCD3 := build/python-etcd3/installed.stamp
 KUBERNETES := build/kubernetes/installed.stamp
@@ -70,6 +71,7 @@ Simulations and faults (tests/faults.md)
   long-run           look for leaks during an hour of load, as root
   test-kubernetes    run a Kubernetes control plane and the Helm chart, as root
   test-machines      run every task of pyetcd apply on containers with systemd, as root
+  test-containers    run the image and the Compose file on Docker Engine
   mutants            check that the simulators find known bugs
   mutation-test      print small changes that the tests miss
   safety-mutants     fail if the tests miss a small change to a safety rule
@@ -103,7 +105,7 @@ endef
 .PHONY: help setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: test-slow-faults test-slow-backups test-slow-clients test-slow-sim test-slow-scripts test-extended
-.PHONY: sim-coordination sim-links long-run test-kubernetes test-machines etcd helm python-etcd3 client-faults drivers
+.PHONY: sim-coordination sim-links long-run test-kubernetes test-machines test-containers etcd helm python-etcd3 client-faults drivers
 .PHONY: mutants mutation-test safety-mutants bench scoreboard run start kill docs site site-serve messages client lock ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -303,6 +305,11 @@ test-kubernetes: $(TOOLS) $(KUBERNETES) $(HELM) $(SEAWEEDFS)
 test-machines: $(TOOLS)
 	$(BIN)/python -m scripts.machines $(if $(ONLY),--only $(ONLY)) $(if $(filter-out 0,$(COMPILED)),--compiled)
 
+# The image on the running Docker Engine, or else on a private one; see tests/faults.md.
+test-containers: $(TOOLS) $(NEWEST_ETCD) $(NODE)
+	PATH="$(CURDIR)/build/node/bin:$$PATH" $(BIN)/python -m scripts.containers \
+		$(if $(ONLY),--only $(ONLY)) $(if $(filter 0,$(COMPILED)),--uncompiled)
+
 # Injects known bugs, one at a time, and fails if the simulations or `raft.lab check` miss one.
 mutants: $(TOOLS)
 	$(BIN)/python -m tests.mutants
@@ -328,6 +335,7 @@ bench: $(WHEEL)
 	$(INSTALLED) -m scripts.bench.large_lists $(BESIDE)
 	$(INSTALLED) -m scripts.bench.clients $(BESIDE)
 	$(INSTALLED) -m scripts.bench.scaling
+	$(INSTALLED) -m scripts.bench.aged $(BESIDE)
 	$(INSTALLED) -m scripts.bench.fleet $(BESIDE)
 	$(INSTALLED) -m scripts.bench.go_requests $(BESIDE)
 
@@ -479,6 +487,10 @@ build/drivers/java/installed.stamp: $(addprefix $(DRIVER_SOURCES)/java/,pom.xml 
 	rm -rf $(@D) && mkdir -p $(@D) && cp $^ $(@D)
 	cd $(@D) && mvn --quiet --batch-mode dependency:copy-dependencies -DoutputDirectory=.
 	cd $(@D) && javac -cp '*' Driver.java && jar --create --file driver.jar *.class
+	touch $@
+
+$(NODE):
+	micromamba create --quiet --yes --prefix $(CURDIR)/build/node --channel conda-forge nodejs=26
 	touch $@
 
 $(KUBERNETES):

@@ -333,7 +333,8 @@ auth-token TEXT simple
     HS256, RS256, PS256, ES256 (also with 384 and 512) and EdDSA. With only pub-key, a member
     verifies tokens but cannot issue them
 auth-token-ttl NUMBER/seconds 300
-    time after which an unused simple token expires, in seconds
+    time after which an unused simple token expires, in seconds. An open stream or gRPC connection
+    keeps its current token valid
 bcrypt-cost NUMBER 10
     bcrypt cost for hashing new passwords, from 4 to 31. Each increment doubles the login time
 """)

@@ -37,15 +37,15 @@ _LONG_COMMANDS: Final = {
     "etcdctl lock name": "name/",
     "etcdctl lock --kill-on-loss name -- sh -c 'echo started; sleep 600'": "started",
     "etcdctl elect name proposal": "proposal",
-    "sh -c 'exec etcdctl lease keep-alive $(etcdctl lease grant 9 | cut -d\" \" -f2)'": "keepalived",
+    "sh -c 'exec etcdctl lease keep-alive $(etcdctl lease grant 9 | cut -c7-22)'": "keepalived",
     "etcdctl mirror --prefix=key --dest-prefix=copy/ localhost:2379": "revision",
-    "etcdctl --endpoints=localhost:9 health --wait=10m": "waiting",
+    "etcdctl --endpoints=localhost:9 health --wait": "waiting",
     "etcdctl ui": "http",
     "env ETCDCTL_API=2 etcdctl watch --forever --after-index=1 /key": "value",
     "env ETCDCTL_API=2 etcdctl exec-watch --after-index=1 /key -- echo started": "started",
     "run -- sh -c 'echo started; exec sleep 600'": "started",
     "gateway start": "ready",
-    "grpc-proxy start": "listening",
+    "grpc-proxy start": "started",
     "discovery": "listening",
 }
 

@@ -1,4 +1,4 @@
-"""Writes keys and overwrites them until the quota is full. It runs in the image, beside a member."""
+"""Writes keys and overwrites them until the quota is full. It runs in the image."""
 
 import os
 from itertools import count

@@ -2,7 +2,7 @@
 
 Its history is full, each member has as many full backups as it retains, and the disks are only as
 large as the manual's formula requires. The history and the newest backup are real. The earlier
-backups are an imitation: they are copies of that one under earlier names, and have no changes.
+backups are an imitation: they are copies of a real one under earlier names, and have no changes.
 """
 
 import time
@@ -45,16 +45,18 @@ def deploy_aged(
     admin.run(f"pyetcd apply --source ../../first.tar\n{_FILL_HISTORY}")
     moments = (time.gmtime(time.time() - 3600 * hours) for hours in _HOURS_AGO)
     stamps = " ".join(time.strftime("%Y%m%dT%H%M%SZ", moment) for moment in moments)
-    # A member that starts without backups saves one at once.
+    # A copy of any later backup would be dated before entries that precede it in the log.
+    earliest = machines.home(HOSTS[0]) / "earliest"
     for host in HOSTS:
-        admin.on(host, f"systemctl stop pyetcd; rm -r {BACKUP_DIR}/*; systemctl restart pyetcd")
-    for host in HOSTS:
+        # A member that starts without backups saves one at once.
         admin.on(
             host,
-            f"""cd {BACKUP_DIR}
+            f"""systemctl stop pyetcd; rm -r {BACKUP_DIR}/*; systemctl restart pyetcd
+            cd {BACKUP_DIR}
             until set -- *.db; [ -e "$1" ]; do sleep 0.2; done
             test $(stat -c %s $1) -gt {BACKUP_BYTES // 2}
-            for stamp in {stamps}; do cp -p $1 $stamp-${{1#*-}}; done""",
+            [ -e {earliest} ] || cp -p $1 {earliest}
+            for stamp in {stamps}; do cp -p {earliest} copy; mv copy $stamp-${{1#*-}}; done""",
         )
     admin.run(HEALTHY)
 

@@ -32,6 +32,7 @@ def test_backups_are_checked_and_copied_and_deleted_keys_are_recovered(
 
     def read(page: str) -> None:
         page = re.sub(r"ssh \S+ sudo ", "", page).replace("/var/tmp", str(tmp_path))
+        page = page.replace(" 10.0.0.2 10.0.0.3", "")
         page = page.replace("/var/backups/pyetcd", paths["ETCD_BACKUP_DIR"])
         page = page.replace("/var/lib/pyetcd/node1.etcd", paths["ETCD_DATA_DIR"])
         init_reader.read(page.replace("12379", str(port)).replace("12380", str(peer_port)))
@@ -55,7 +56,7 @@ def test_backups_are_checked_and_copied_and_deleted_keys_are_recovered(
         + shell(HEALTHY)
     )
     # A copy outlives its source, and drops what has expired there.
-    copy = BACKUPS["Copy the backups off the machines"].replace(" 10.0.0.2 10.0.0.3", "")
+    copy = BACKUPS["Copy the backups off the machines"]
     (expired := tmp_path / "backups/10.0.0.1/expired").touch()
     (tmp_path / "empty").mkdir()
     for source in (tmp_path / "empty", tmp_path / "missing", "/var/backups/pyetcd"):

@@ -45,6 +45,7 @@ def test_each_side_survives_the_other_and_reads_its_data_and_backups(tmp_path, r
     arm, native, third = cluster.members
     arm.command = [*pythons[0], "-m", "pyetcd"]
     for member in cluster.members:
+        (tmp_path / f"{member.name}-backups").mkdir()
         member.flags.append(f"--backup-dir={tmp_path}/{member.name}-backups")
         request.addfinalizer(member.close)
     start(*cluster.members)

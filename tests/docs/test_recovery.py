@@ -63,6 +63,12 @@ def test_backups_are_checked_and_copied_and_deleted_keys_are_recovered(
         assert expired.exists()
         read(copy.replace("/var/backups/pyetcd", str(source)))
     assert not expired.exists()
+    # A cluster that has started empty has lower revisions than the last copy.
+    status = expired.with_name("status")
+    name, checksum, revision, rest = status.read_text().split(", ", 3)
+    status.write_text(later := f"{name}, {checksum}, {int(revision) + 1000}, {rest}")
+    read(copy)
+    assert status.read_text() == later
 
 
 @pytest.mark.parametrize("etcd", [shutil.which("etcd") or "", str(ETCD)], ids=["3.4", "3.5"])

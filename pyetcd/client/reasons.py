@@ -51,7 +51,7 @@ def untrusted(error: Exception) -> str:
         advice = "specify the CA with --cacert, tls_context(ca_file=...) or etcd3's ca_cert"
         return f"x509: certificate signed by unknown authority; {advice}"
     if getattr(error, "verify_code", 0) == _EXPIRED:
-        advice = f"renew that of the server or its CA ({HOW_TO_RENEW_CLIENTS})"
+        advice = f"renew the server's certificate or its CA ({HOW_TO_RENEW_CLIENTS})"
         return f"certificate has expired; {advice}"
     return getattr(error, "verify_message", "")
 

@@ -72,9 +72,10 @@ class Ledger:
             if missed and not record.revoked_at:
                 record.revoked_at = min(missed)
                 self._draft.note(
-                    f"After a merge, the revocation of {record.holder} covers further certificates."
-                    " They work until the members get the new revocation lists from pyetcd apply,"
-                    " or if they run with pyetcd start, from any pyetcd init command except list."
+                    f"After a merge or a revert, the revocation of {record.holder} covers further"
+                    " certificates. They work until the members get the new revocation lists from"
+                    " pyetcd apply, or if they run with pyetcd start, from any pyetcd init command"
+                    " except list."
                 )
 
     def write(self) -> None:

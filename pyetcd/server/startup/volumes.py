@@ -27,7 +27,7 @@ def require_no_data_elsewhere(data_dir: Path) -> None:
     places += [*Path().glob("*.etcd"), *ROOT.glob("*.etcd")]
     if data_dir.name == "member":
         places.append(data_dir.parent)
-    _refuse(data_dir, places, "or turn off --take-over-data-dir to start without that data")
+    _refuse(data_dir, places, "to start without that data, turn off --take-over-data-dir")
 
 
 def check_unused_volumes(data_dir: Path) -> str:
@@ -35,7 +35,7 @@ def check_unused_volumes(data_dir: Path) -> str:
     if data_dir != ROOT / IMAGE_DATA_DIR:
         return ""
     volumes = [ROOT / name for name in _VOLUMES] if _is_in_image() else [ROOT / _BITNAMI]
-    _refuse(data_dir, volumes, "and to convert the data of etcd, ETCD_TAKE_OVER_DATA_DIR=true")
+    _refuse(data_dir, volumes, "to convert etcd's data, also set ETCD_TAKE_OVER_DATA_DIR=true")
     for volume in filter(is_mount_point, volumes):
         return (
             f"the volume at {volume} is not used, because the data directory is {data_dir}; set"
@@ -67,7 +67,7 @@ def _refuse(data_dir: Path, places: Iterable[Path], advice: str) -> None:
         what = f"the data in {path}" if is_readable else f"{path}, which this user cannot read"
         raise BootstrapError(
             f"refusing to start empty in {data_dir.absolute()} beside {what}; set"
-            f" ETCD_DATA_DIR={path} or --data-dir={path}, {advice}"
+            f" ETCD_DATA_DIR={path} or --data-dir={path}, or data-dir in a --config-file; {advice}"
         )
 
 

@@ -62,6 +62,8 @@ def test_each_side_survives_the_other_and_reads_its_data_and_backups(tmp_path, r
         start(victim)
         assert contents(victim) == written
     for member in (arm, native):
+        # The first scrape imports a library, which takes long under emulation.
+        member.request("GET", "/metrics", seconds=SECONDS)
         member.wait_backed_up()
     for member in cluster.members:
         member.kill()

@@ -274,6 +274,9 @@ def _replay(
         applier.restore(recovered.snapshot, with_progress(chunks, progress))
     for entry in recovered.entries:
         progress(len(entry.data))
+        if trimmer is not None and 0 < trimmer.revision == v3.store.compact_revision:
+            # Until the cluster had compacted further, its digests depended on the dropped history.
+            applier.consistency_check.skip(entry.index - 1)
         apply_entry(applier, entry)
     return MemberData(identity, last, applier, v2, v3)
 

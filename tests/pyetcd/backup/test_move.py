@@ -20,6 +20,7 @@ from pyetcd.backup.archive.full_backup import capture_backup
 from pyetcd.backup.forecast import UNCHECKED_MOVE
 from pyetcd.backup.reading import read
 from pyetcd.protocol.messages.rpc import PutRequest
+from pyetcd.v3.machine.commands import Compact
 from scripts.sim.machine import Machine
 from tests.pyetcd.backup.archive.machines import (
     BackedUpSite,
@@ -431,3 +432,30 @@ async def test_apply_omits_the_doubts_about_a_directory_that_it_has_checked(tmp_
         proven = site.try_move(*(machine.directory for machine in site.machines)).err
     assert doubtful != proven
     assert sed(script, doubtful) == proven
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+@virtual
+async def test_history_that_was_not_loaded_is_not_taken_for_damage(
+    tmp_path: Path, caplog, monkeypatch, is_damaged: bool
+) -> None:
+    monkeypatch.setattr("pyetcd.server.consistency_check.BLOCK_ENTRIES", 10)
+    async with Site(tmp_path, 3) as site:
+        await site.run("--snapshot-count=1000")
+        for _ in range(5):
+            await site.propose(PutRequest(b"key"))
+        site.machines[0].server.snapshots.request()
+        await site.write()
+        await asyncio.sleep(3)
+        # The first compaction is within the snapshot's history, and the second one beyond it.
+        for revision in (3, 20):
+            for _ in range(10):
+                await site.write()
+            await site.propose(Compact(revision))
+        for _ in range(25):
+            await site.write()
+        await asyncio.gather(*map(stop, site.machines))
+    if is_damaged:
+        monkeypatch.setattr("pyetcd.v3.machine.state.V3State.outcome", lambda *_: (0, ""))
+    assert move.read_log_end(site.machines[0].directory)
+    assert ("differs from the majority's" in caplog.text) == is_damaged

@@ -6,6 +6,7 @@ environment.py       what tests and the simulation replace
 bootstrap/           decides how the member starts: restart, bootstrap or join
 listeners.py         what each port serves
 pages.py             the table of public pages: health, metrics, debugging and the web UI
+initial_history.py   compacts a history that is too large while a sole member loads it
 initial_root.py      enables authentication in a new cluster
 known_users.py       whether a starting member can already check permissions
 disk_space.py        notices that the data's disk is about to fill up

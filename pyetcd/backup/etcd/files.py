@@ -147,9 +147,10 @@ def read_data_dir(
         raise ValueError(
             f"it has no directory {log}; if etcd uses --wal-dir, run ln -s WAL-DIR {log}"
         )
-    return read_etcd_member(snapshots, log, progress, keeps_history=keeps_history, trimmer=trimmer)[
-        0
-    ]
+    data, _ = read_etcd_member(
+        snapshots, log, progress, keeps_history=keeps_history, trimmer=trimmer
+    )
+    return data
 
 
 def read_etcd_member(

@@ -14,6 +14,7 @@ import bcrypt
 import pytest
 
 from pyetcd.backup import takeover
+from pyetcd.backup.etcd.files import read_data_dir
 from pyetcd.backup.reading import read_member
 from pyetcd.backup.takeover import take_over
 from pyetcd.config import Config, parse
@@ -452,3 +453,12 @@ def test_no_file_leaves_a_member_directory_that_is_a_mount_point(config, monkeyp
     original = config.member_dir / "etcd-original" / "member" / "snap"
     assert (original / "db").exists()
     assert f"the files in {config.member_dir / 'snap'} with those in {original}" in caplog.text
+
+
+def test_member_that_was_removed_again_has_still_advanced_the_v2_index(tmp_path: Path) -> None:
+    config = etcd_member(tmp_path, changes=[(ADD, 7), (ADD, 8), (REMOVE, 8)])
+    shutil.rmtree(config.member_dir / "snap")
+    cluster = Membership(1, {7: Member(7, "", ("http://7",))}, removed={8})
+    write_database(config.data_dir, Store(), 3, cluster)
+    # etcd writes one key for an addition, and two for a removal.
+    assert read_data_dir(config.data_dir)[1].store.index == 4

@@ -15,6 +15,8 @@ _BITNAMI: Final = "bitnami/etcd"
 # The working directory of etcd's image and ours. Debian's etcd has its data below it.
 _ETCD_HOME: Final = "var/lib/etcd"
 _VOLUMES: Final = (_BITNAMI, _ETCD_HOME, "etcd-data")
+# Other usual volumes of a container, which on a machine may hold anything
+_OTHER_VOLUMES: Final = (IMAGE_DATA_DIR, "data", "etcd", "var/etcd")
 # Directories that never hold the current data of a member
 _IGNORED: Final = ("lost+found", "etcd-original", "set-aside", "member")
 _DEPTH: Final = 3
@@ -25,6 +27,8 @@ def require_no_data_elsewhere(data_dir: Path) -> None:
     places = [data_dir, *(ROOT / name for name in _VOLUMES)]
     # The default data directory is NAME.etcd in the working directory.
     places += [*Path().glob("*.etcd"), *ROOT.glob("*.etcd")]
+    if _is_in_image():
+        places += [ROOT / name for name in _OTHER_VOLUMES]
     if data_dir.name == "member":
         places.append(data_dir.parent)
     _refuse(data_dir, places, "to start without that data, turn off --take-over-data-dir")

@@ -39,7 +39,7 @@ USUAL = ["bitnami/etcd/data", "var/lib/etcd", "var/lib/etcd/default", "etcd-data
 
 
 @pytest.mark.parametrize("file", ["wal/0.wal", "snap/db"])
-@pytest.mark.parametrize("place", [*USUAL, "data/etcd/data", "default.etcd"])
+@pytest.mark.parametrize("place", [*USUAL, "data/etcd/data", "default.etcd", "etcd"])
 def test_takeover_names_the_directory_that_has_the_data(root, place, file):
     with_data(root / "data" / "etcd-original")
     volumes.require_no_data_elsewhere(root / "data")

@@ -16,6 +16,8 @@ BACKUP_DIR: Final = "/var/backups/pyetcd"
 # The largest quota that has the smallest history limit, which is a quarter of it
 QUOTA_MIB: Final = 64
 BACKUP_BYTES: Final = QUOTA_MIB // 4 << 20
+# The formula's "bytes written in a day", which cover the history and the writes of a test
+_DAILY_BYTES: Final = 64 << 20
 _HOURS_AGO: Final = (*range(1, 24), *range(24, 7 * 24, 24), *range(7 * 24, 28 * 24, 7 * 24))
 # The values are random, so that compression does not hide a transfer.
 _FILL_HISTORY: Final = """python - <<'END'
@@ -30,7 +32,7 @@ while pyetcdctl get --keys-only --rev 2 status/0; do sleep 0.5; done"""
 
 def disk_bytes(quota_mib: int = QUOTA_MIB) -> int:
     """Return the size for the data and for full retention, from docs/reference/limits.md."""
-    return ((4 * quota_mib + 256) << 20) + 35 * BACKUP_BYTES
+    return ((4 * quota_mib + 256) << 20) + 35 * BACKUP_BYTES + _DAILY_BYTES
 
 
 def deploy_aged(

@@ -174,3 +174,62 @@ def test_previous_release_is_restored_upgraded_and_brought_back(
     admin.run("pyetcd apply --source ../../first.tar --restore ../before-upgrade.snapshot")
     assert admin.run(GET) == "red\n"
     assert_no_backup_was_evicted(machines)
+
+
+@pytest.mark.extended
+def test_members_return_after_kills_and_with_other_disks(aged: Administrator) -> None:
+    aged.run("pyetcdctl put color red")
+    # This imitates the kernel's response to a lack of memory, and then a power failure.
+    kill = "kill -9 $(systemctl show --property=MainPID --value pyetcd)"
+    aged.on(HOSTS[0], kill)
+    aged.run(HEALTHY)
+    for host in HOSTS:
+        aged.on(host, f"{kill}; systemctl stop pyetcd")
+    aged.run("sed -i /QUOTA/d shared.env; pyetcd apply")
+    assert aged.run(GET) == "red\n"
+
+    (prepare,) = re.findall(r"`(sudo install .*?)`", sections("maintenance.md")["Replace a member"])
+    new_disk = f"mount -t tmpfs disk /var/lib/pyetcd; {prepare}"
+    aged.on(HOSTS[0], f"systemctl stop pyetcd; {new_disk}; systemctl restart pyetcd")
+    aged.run("until pyetcdctl member list | grep 'node1.*false'; do sleep 1; done")
+    assert aged.run(f"{GET} --endpoints https://{HOSTS[0]}:2379") == "red\n"
+
+
+@pytest.mark.extended
+def test_folder_is_shared_in_git(aged: Administrator) -> None:
+    git = "git -c user.name=a -c user.email=a@example.com"
+    commit = f"git add -A; {git} commit -qm change"
+    aged.run(f"git init -q; {commit}; git clone -q . ../../clone")
+    aged.run(f"cp *ca-key.pem root-password ../../clone; pyetcd init client app; {commit}")
+    aged.run(f"cd ../../clone; pyetcd apply; pyetcd init renew; pyetcd apply; {commit}")
+    aged.run("PYETCDCTL_DIR=. pyetcdctl put color red; cd ../cluster/admin")
+    assert "is outdated" in aged.fail("pyetcd apply")
+    aged.run(f"{git} pull --no-rebase --no-edit ../../clone || true; pyetcd apply; {commit}")
+    follow(aged, sections("users.md")["Change or reset root's password"])
+    aged.run("cd ../../clone; cp ../cluster/admin/root-password .; pyetcd apply --take-over")
+    assert aged.run(f"PYETCDCTL_DIR=. {GET}") == "red\n"
+
+
+@pytest.mark.extended
+def test_lost_folder_is_replaced_and_the_only_member_is_repaired(
+    aged: Administrator, machines: Machines
+) -> None:
+    aged.run("pyetcdctl put color red; cd ../..; rm -r cluster")
+    machines.boot(new := "10.0.0.11")
+    aged.run(f"pyetcd init node1={new}; pyetcd apply --source first.tar; cd cluster/admin")
+    aged.on(HOSTS[0], "sudo pyetcdctl snapshot save old.snapshot")
+    for host in HOSTS:
+        aged.on(host, "systemctl stop pyetcd")
+    aged.run(f"pyetcd apply --restore {machines.home(HOSTS[0])}/old.snapshot --bump-revision 0")
+    follow(aged, sections("users.md")["Change or reset root's password"])
+    assert aged.run(GET) == "red\n"
+
+    aged.run("for color in green damaged blue; do pyetcdctl put color $color; done")
+    aged.on(new, f"systemctl stop pyetcd; sed -i s/damaged/DAMAGED/ {DATA}/member/wal/*.wal")
+    aged.on(new, f"! pyetcdctl doctor {DATA}")
+    (repair,) = re.findall(r"`sudo -u pyetcd (.*?)`", RECOVERY["Repair a corrupt WAL"])
+    aged.on(new, f"runuser -u pyetcd -- {repair}; systemctl restart pyetcd")
+    assert aged.run(GET) == "green\n"
+    # The backups still have the discarded writes, which must not displace later ones.
+    aged.run("pyetcdctl put color yellow; pyetcd apply --restore --bump-revision clock")
+    assert aged.run(GET) == "yellow\n"

@@ -3,6 +3,7 @@
 import logging
 import ssl
 import threading
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final
 
@@ -31,8 +32,10 @@ def warn_of_expiry(
             warnings.append(_warning(own, f"the client certificate {path}"))
     # The expiry of a certificate that nobody verifies does no harm.
     if connection is not None and context.verify_mode != ssl.CERT_NONE:
-        served = connection.getpeercert(binary_form=True) or b""
-        warnings.append(_warning(served, f"the certificate of {connection.server_hostname}"))
+        # If the server has already rejected the client, the request will report why.
+        with suppress(ValueError, OSError):
+            served = connection.getpeercert(binary_form=True) or b""
+            warnings.append(_warning(served, f"the certificate of {connection.server_hostname}"))
     if any(warnings) and _warned.acquire(blocking=False):
         problems = ", and ".join(filter(None, warnings))
         log.warning("%s; renew the certificates (%s)", problems, HOW_TO_RENEW_CLIENTS)

@@ -90,7 +90,8 @@ def test_stopped_etcd_is_taken_over_and_can_return(member: Member, etcd: Etcd) -
     refusal(member, etcd.server)
 
     current, kept = member.data_dir / "member", member.data_dir / "etcd-original" / "member"
-    assert f"replace {current} with {kept}" in member.log
+    for name in ("snap", "wal"):
+        assert f"the files in {current / name} with those in {kept / name}" in member.log
     assert digests(kept.parent) == original
     shutil.rmtree(current)
     kept.rename(current)

@@ -116,6 +116,7 @@ def test_every_kind_of_cluster_gets_the_same_safe_settings(members: str) -> None
         "INITIAL_ROOT_PASSWORD_FILE": "root-password",
         "ENABLE_V2": "false",
         "AUDIT_LOG": "true",
+        "AUTO_COMPACTION_BYTES": "64MiB",
         "CERT_FILE": "server.pem",
         "KEY_FILE": "server-key.pem",
         "TRUSTED_CA_FILE": "ca.pem",

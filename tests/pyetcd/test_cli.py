@@ -139,8 +139,8 @@ def cannot_listen(text: str, code: int) -> ListenError:
             RaftError("a.etcd holds the log of etcd"),
             "a.etcd holds the log of etcd;"
             " to convert a single member in place, set --take-over-data-dir"
-            " (ETCD_TAKE_OVER_DATA_DIR=true); to copy its keys to another --data-dir, see pyetcdctl"
-            " snapshot restore --help",
+            " (ETCD_TAKE_OVER_DATA_DIR=true, or take-over-data-dir: true in a --config-file); to"
+            " copy its keys to another --data-dir, see pyetcdctl snapshot restore --help",
         ),
         (RaftError("the log ends too early"), "the log ends too early"),
         (

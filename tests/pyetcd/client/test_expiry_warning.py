@@ -117,7 +117,7 @@ def test_error_about_an_expired_certificate_names_the_remedy(files, capsys, hold
             assert "`pyetcd init renew` and `pyetcd apply`" in capsys.readouterr().err, command
 
 
-def test_connection_that_an_alert_has_broken_keeps_its_own_error(caplog):
+def test_connection_that_an_alert_has_broken_keeps_its_own_error(files, caplog):
     """OpenSSL then reports an unfinished handshake, as it does for this new connection."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     connection = context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_hostname="a")

@@ -168,5 +168,8 @@ def test_new_leader_continues_where_the_old_one_stopped() -> None:
         cluster.kill(cluster.leader)
         shipped = cluster.storage.changes
         cluster.run(8)
-        assert cluster.storage.changes[:-1] == shipped
+        # The new leader sets its clock when it is elected, and again when its pause is over.
+        assert cluster.storage.changes[:-2] == shipped
+        spans = [name.rpartition("/")[2].split("-") for name in cluster.storage.changes[-3:]]
+        assert [int(span[0]) for span in spans[1:]] == [int(span[1]) + 1 for span in spans[:-1]]
         assert restored_content(cluster.storage.restore()) == cluster.content()

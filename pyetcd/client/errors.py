@@ -6,6 +6,7 @@ those of etcd's own client, because those are the messages that people search fo
 
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from functools import cached_property
 from typing import Final
 
 CLOSED: Final = "the client is closed"
@@ -29,11 +30,6 @@ _QUORUM_TEXTS: Final = (
 def with_hint(message: str, hint: str = "") -> str:
     """Return an error message with a hint, if there is one, on a line of its own."""
     return f"{message}\n{hint}" if hint else message
-
-
-def has_hint(error: Exception) -> bool:
-    """Return whether an error's message was extended by `with_hint`."""
-    return "\n" in str(error)
 
 
 class ClientError(Exception):
@@ -61,13 +57,17 @@ class NoEndpoints(ClientError):
 class NotEtcd(ClientError):
     """The response did not come from an etcd server."""
 
+    @cached_property
+    def hint(self) -> str:
+        """Advice about the client's settings, or ""."""
+        return "".join(self.args[1:])
+
     def __str__(self) -> str:
-        statuses, hints = self.args[:1], self.args[1:]
         text = (
             "client: response is invalid json. "
             "The endpoint is probably not valid etcd cluster endpoint."
-        ) + "".join(f" ({status})" for status in statuses)
-        return with_hint(text, *hints)
+        ) + "".join(f" ({status})" for status in self.args[:1])
+        return with_hint(text, self.hint)
 
 
 class Refused(ClientError):
@@ -75,13 +75,15 @@ class Refused(ClientError):
 
     Attributes:
         status: The HTTP status code.
-        message: The server's reason.
+        message: The server's reason, followed by any hint.
+        hint: Advice about the client's settings, or "".
     """
 
-    def __init__(self, status: int, message: str = "") -> None:
+    def __init__(self, status: int, message: str = "", *, hint: str = "") -> None:
         super().__init__(status, message)
         self.status = status
-        self.message = message or f"unexpected status code {status}"
+        self.message = with_hint(message or f"unexpected status code {status}", hint)
+        self.hint = hint
 
     def __str__(self) -> str:
         return self.message

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from pyetcd.client.errors import NotEtcd, Refused, with_hint
+from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.client.lines import Lines
 from pyetcd.client.messages import Messages
 
@@ -101,8 +101,8 @@ def reason_in(answer: Answer) -> str:
     """Return the server's error message, or "". Raises NotEtcd for an unrecognized body."""
     if answer.code is not None:
         return answer.reason
-    if reason := plain_reason(answer):
-        return reason
+    if refusal := plain_refusal(answer):
+        return refusal.message
     fields = error_object(answer)
     if "errorCode" in fields:  # a v2 API error
         return text_of(fields, "cause")
@@ -111,18 +111,18 @@ def reason_in(answer: Answer) -> str:
     return text_of(error if isinstance(error, dict) else fields, "message")
 
 
-def plain_reason(answer: Answer) -> str:
-    """Return why an HTTP server rejected a request before it reached etcd, or "".
+def plain_refusal(answer: Answer) -> Refused | None:
+    """Return the error if an HTTP server rejected a request before it reached etcd.
 
     For example, the request may be too large or have the wrong Host header.
     """
     # Only a plain-text body counts as a reason. JSON errors, HTML pages and all 404 responses are
     # left for `error_object` to interpret.
     line = re.match(rb"[^\n<{]{1,200}(?=\n|$)", answer.body.lstrip())
-    if line is None or answer.status == 404:
-        return ""
+    if line is None or answer.status == 404 or answer.code is not None:
+        return None
     reason = line[0].decode(errors="replace").rstrip()
-    return with_hint(f"{reason} (HTTP {answer.status})", answer.hint)
+    return Refused(answer.status, f"{reason} (HTTP {answer.status})", hint=answer.hint)
 
 
 def error_object(answer: Answer) -> dict[str, Any]:
@@ -137,7 +137,7 @@ def error_object(answer: Answer) -> dict[str, Any]:
         if answer.status < 400 or answer.status == 404:
             raise NotEtcd(status, answer.hint) from None
         text = f"{status}: a proxy or another server that is not etcd rejected the request"
-        raise ProxyRefusal(answer.status, with_hint(text, answer.hint)) from None
+        raise ProxyRefusal(answer.status, text, hint=answer.hint) from None
 
 
 def path_hint(url: str) -> str:

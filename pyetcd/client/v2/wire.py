@@ -18,7 +18,7 @@ from pyetcd.client.request import (
     EndpointRequest,
     error_object,
     json_object,
-    plain_reason,
+    plain_refusal,
     text_of,
 )
 from pyetcd.protocol.v2_errors import BY_CODE, EtcdError
@@ -161,8 +161,8 @@ def node_from(fields: Any) -> Node:
 
 
 def refusal(answer: Answer) -> EtcdError | Refused:
-    if reason := plain_reason(answer):
-        return Refused(answer.status, reason)
+    if refused := plain_refusal(answer):
+        return refused
     fields = error_object(answer)
     kind = BY_CODE.get(number_of(fields, "errorCode"))
     if kind is not None:

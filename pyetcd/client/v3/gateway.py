@@ -8,12 +8,19 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from pyetcd.client.endpoints import Endpoints
-from pyetcd.client.errors import NotEtcd, Refused, refusal, with_hint
+from pyetcd.client.errors import NotEtcd, Refused, refusal
 from pyetcd.client.forks import PerProcess
 from pyetcd.client.grpc.methods import rpc_of
 from pyetcd.client.idempotence import is_idempotent
 from pyetcd.client.messages import M, Messages, decode
-from pyetcd.client.request import JSON, Answer, EndpointRequest, json_object, reason_in
+from pyetcd.client.request import (
+    JSON,
+    Answer,
+    EndpointRequest,
+    json_object,
+    plain_refusal,
+    reason_in,
+)
 from pyetcd.client.transport import NEEDS_LEADER
 from pyetcd.client.v3.streams import JsonLines
 from pyetcd.protocol.messages import DecodeError, Message
@@ -256,7 +263,8 @@ def _content(answer: Answer, kind: type[Message]) -> bytes | dict[str, Any]:
 
 
 def _accepted(answer: Answer) -> Answer:
-    if answer.status != 200:
-        unexpected = with_hint(Refused(answer.status).message, answer.hint)
-        raise refusal(answer.status, reason_in(answer) or unexpected)
-    return answer
+    if answer.status == 200:
+        return answer
+    if reason := reason_in(answer):
+        raise plain_refusal(answer) or refusal(answer.status, reason)
+    raise Refused(answer.status, hint=answer.hint)

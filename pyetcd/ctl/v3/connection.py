@@ -16,7 +16,6 @@ from pyetcd.client.errors import (
     NotEtcd,
     Symptom,
     Unavailable,
-    has_hint,
 )
 from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.idempotence import is_idempotent
@@ -98,7 +97,7 @@ class ClusterClient:
 
     async def __aexit__(self, _kind: object, error: object, _traceback: object) -> None:
         hint = path_hint(self.endpoints.preferred)
-        if isinstance(error, NotEtcd) and hint and not has_hint(error):
+        if isinstance(error, NotEtcd) and hint and not error.hint:
             error.add_note(hint)
         if self.has_loop:
             import asyncio
@@ -254,7 +253,7 @@ def failure(reason: Exception | str, code: int = Exit.ERROR, hint: str = "") -> 
 
 def hint_for(reason: Exception | str) -> str:
     """Return the hint for a common error, or ""."""
-    if isinstance(reason, NotEtcd) and (has_hint(reason) or hasattr(reason, "__notes__")):
+    if isinstance(reason, NotEtcd) and (reason.hint or hasattr(reason, "__notes__")):
         return ""  # The error has a better explanation.
     return _HINTS.get(type(reason)) or _HINTS.get(str(reason), "")
 

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import click
 
 from pyetcd.base.parsers.moment import parse_moment, seconds_ago, show_moment, show_with_offset
-from pyetcd.client.errors import NotEtcd, Refused, has_hint
+from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.ctl.settings import Failed
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
 from pyetcd.protocol.messages.history import HistoryEvent, MomentRequest, MomentResponse
@@ -87,7 +87,7 @@ def lacks_method(error: Refused | NotEtcd) -> bool:
     if not isinstance(error, Refused):
         return True
     # Below a path such as the web UI's, every method gets status 405.
-    return error.status == 404 or (error.status == 405 and not has_hint(error))
+    return error.status == 404 or (error.status == 405 and not error.hint)
 
 
 def show_time(seconds: int) -> str:

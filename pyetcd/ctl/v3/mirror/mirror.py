@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from pyetcd.base.step_size import StepSize
-from pyetcd.client.errors import PermissionDenied, Refused, RevisionCompacted, Unavailable, has_hint
+from pyetcd.client.errors import PermissionDenied, Refused, RevisionCompacted, Unavailable
 from pyetcd.client.v3.watch import Batch, EventStream
 from pyetcd.client.v3.watch_connection import Compacted, Disconnected
 from pyetcd.client.v3.wire import prefix_end
@@ -98,7 +98,7 @@ class Keys:
         except Refused as error:
             if self.is_destination and not _is_temporary(error):
                 hint = "this error comes from the destination"
-                if not has_hint(error):
+                if not error.hint:
                     hint += "; check --dest-user or --dest-auth-jwt-token"
                 raise failure(error, hint=hint) from error
             raise

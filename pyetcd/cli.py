@@ -47,7 +47,14 @@ from pyetcd.server.commands import BadCommand
 from pyetcd.server.consistency_check import Diverged
 from pyetcd.server.startup.volumes import keep_former_working_directory
 from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
-from raft import CorruptRecord, DirectoryInUse, DirectoryOutdated, EtcdLog, RaftError
+from raft import (
+    CorruptRecord,
+    DirectoryInUse,
+    DirectoryOutdated,
+    EtcdLog,
+    RaftError,
+    UnsuitableFileSystem,
+)
 
 if TYPE_CHECKING:
     # Imported lazily at run time to keep member startup fast.
@@ -370,7 +377,7 @@ async def _announce(member: RepairingMember) -> None:
 def _with_advice(error: Exception) -> str:
     if isinstance(error, OSError) and error.filename is not None:
         reason = error.strerror or ""
-        if ";" in reason:  # A semicolon means that pyetcd has already added advice.
+        if isinstance(error, UnsuitableFileSystem):
             return f"cannot use {error.filename}: {reason}"
         reason = reason.lower()
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)

@@ -126,6 +126,7 @@ from raft.runtime.node import Leadership, Node
 from raft.runtime.peer_events import PeerEvents
 from raft.runtime.snapshot_policy import SnapshotPolicy
 from raft.storage.disk import DirectoryInUse, DiskStorage, StorageConfig, bootstrap
+from raft.storage.filesystem import UnsuitableFileSystem
 from raft.storage.format_1 import read_snapshot_1, read_storage_1
 from raft.storage.inspection import (
     Inspection,
@@ -229,6 +230,7 @@ __all__ = [
     "UnknownFormat",
     "UnrecognizedLog",
     "EtcdLog",
+    "UnsuitableFileSystem",
     # Tools for the files of a stopped server.
     "Inspection",
     "inspect_storage",

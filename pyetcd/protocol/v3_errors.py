@@ -140,7 +140,7 @@ def unavailable(error: EtcdError) -> V3Error:
 
 
 def has_timed_out(error: EtcdError) -> bool:
-    # Compare only the prefix, because a reason may follow the message.
+    # The message is etcd's, and a reason may follow it.
     return error.cause.startswith(TIMED_OUT[1])
 
 

@@ -43,6 +43,10 @@ class NoRoom(OSError):
     """The disk is full or the quota is exhausted. Nothing was changed."""
 
 
+class UnsuitableFileSystem(OSError):
+    """The file system lacks an operation that the storage needs. The message includes advice."""
+
+
 def is_full(error: OSError) -> bool:
     """Return whether an error was caused by a full disk or an exhausted quota."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
@@ -238,7 +242,7 @@ class DiskFiles:
             if error.errno not in _UNSUPPORTED:
                 raise
             reason = "this file system cannot flush directories; use another one"
-            raise OSError(error.errno, reason, str(path)) from error
+            raise UnsuitableFileSystem(error.errno, reason, str(path)) from error
         finally:
             os.close(descriptor)
 
@@ -336,6 +340,6 @@ def _open_locked(path: Path, flags: int) -> int:
         os.close(descriptor)
         if error.errno in (errno.ENOLCK, *_UNSUPPORTED):
             reason = "this file system or sandbox has no locks (flock); use another one"
-            raise OSError(error.errno, reason, str(path)) from error
+            raise UnsuitableFileSystem(error.errno, reason, str(path)) from error
         raise
     return descriptor

@@ -22,7 +22,14 @@ from pyetcd.http import ListenError
 from pyetcd.member.bootstrap import BootstrapError
 from pyetcd.member.repairing_member import RepairingMember
 from pyetcd.version import ETCD_VERSION
-from raft import CorruptRecord, DirectoryInUse, DirectoryOutdated, EtcdLog, RaftError
+from raft import (
+    CorruptRecord,
+    DirectoryInUse,
+    DirectoryOutdated,
+    EtcdLog,
+    RaftError,
+    UnsuitableFileSystem,
+)
 from raft.errors import LogLost
 from scripts.harness.processes import OTHER_SERVER, Member
 
@@ -153,8 +160,8 @@ def cannot_listen(text: str, code: int) -> ListenError:
             "cannot use /data: not a directory; check the path and its permissions",
         ),
         (
-            OSError(errno.EPERM, "this sandbox has no locks (flock); use another one", "/data"),
-            "cannot use /data: this sandbox has no locks (flock); use another one",
+            UnsuitableFileSystem(errno.EPERM, "no locks, so use another one", "/data"),
+            "cannot use /data: no locks, so use another one",
         ),
         (
             OSError(errno.ENOSPC, "No space left on device", "/data"),

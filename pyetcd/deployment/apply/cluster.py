@@ -42,12 +42,21 @@ class Probe(NamedTuple):
     members: tuple[Member, ...] = ()
 
 
+class FailedProbe(NamedTuple):
+    """Why a member did not respond."""
+
+    url: str
+    reason: str
+
+    def __str__(self) -> str:
+        return f"{self.url}: {self.reason}"
+
+
 class View(NamedTuple):
     """The cluster at one moment."""
 
     probes: tuple[Probe, ...] = ()
-    # Why the other URLs did not respond
-    errors: tuple[str, ...] = ()
+    errors: tuple[FailedProbe, ...] = ()
 
     @property
     def ready(self) -> list[Probe]:
@@ -107,7 +116,7 @@ class Cluster:
         self.skipped: set[str] = set()
 
     def view(self) -> View:
-        results: dict[str, Probe | str] = {}
+        results: dict[str, Probe | FailedProbe] = {}
         while urls := sorted(self._urls - self.skipped - results.keys()):
             with ThreadPoolExecutor(len(urls)) as threads:
                 results |= zip(urls, threads.map(self._probe, urls), strict=True)
@@ -162,7 +171,7 @@ class Cluster:
         """Change the membership through a ready member. Raises ClientError."""
         self._ask(view.ready[0].url, lambda member: call(Admin(GatewayClient(member))))
 
-    def _probe(self, url: str) -> Probe | str:
+    def _probe(self, url: str) -> Probe | FailedProbe:
         """Return what the member at `url` says, or why it does not respond."""
 
         async def ask(endpoints: Endpoints) -> Probe:
@@ -179,7 +188,7 @@ class Cluster:
             return self._ask(url, ask)
         except ClientError as error:
             reason = error.attempts[-1].reason if isinstance(error, Unavailable) else str(error)
-            return f"{url}: {reason.splitlines()[-1].strip()}"
+            return FailedProbe(url, reason.splitlines()[-1].strip())
 
     def _ask(self, url: str, call: Callable[[Endpoints], Awaitable[_Result]]) -> _Result:
         async def run() -> _Result:
@@ -211,9 +220,9 @@ def _load_tls(*contents: bytes) -> ssl.SSLContext:
     return context
 
 
-def _view_of(results: Iterable[Probe | str]) -> View:
+def _view_of(results: Iterable[Probe | FailedProbe]) -> View:
     found = list(results)
     return View(
         tuple(result for result in found if isinstance(result, Probe)),
-        tuple(result for result in found if isinstance(result, str)),
+        tuple(result for result in found if isinstance(result, FailedProbe)),
     )

@@ -85,7 +85,7 @@ class Monitor:
                         return Failure(machine, "has exited")
                 asked = time.monotonic()
         host = f"//{waiting[0].url_host}:"
-        errors = tuple(error for error in view.errors if host in error)
+        errors = tuple(str(error) for error in view.errors if host in error.url)
         limit = f"the --timeout of {self._timeout_seconds:g} s"
         return Failure(waiting[0], f"has not come up within {limit}", errors)
 

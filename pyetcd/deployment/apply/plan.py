@@ -330,7 +330,7 @@ def _check_downtime(step: Step, survey: Survey, obstacle: str) -> None:
         former = [survey.installed.get(machine, Installed()) for machine in survey.former]
         # If the member has only changed its address, it still responds at the old one.
         if len(view.probes) < len(joined) + sum(found.service.is_active for found in former):
-            reasons = "".join(f" ({error})" for error in view.errors if url in error)
+            reasons = "".join(f" ({error})" for error in view.errors if error.url == url)
             raise InitError(
                 f"{name} must be restarted, but not all running members respond to this machine"
                 f"{reasons}, so they may have a quorum that needs it; check the firewall and the"

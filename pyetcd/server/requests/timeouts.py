@@ -4,6 +4,7 @@ import asyncio
 
 from pyetcd.protocol.majority import is_majority
 from pyetcd.protocol.v2_errors import RaftInternal
+from pyetcd.protocol.v3_errors import TIMED_OUT
 from pyetcd.server.interfaces import Peers, RaftNode
 
 
@@ -35,7 +36,7 @@ class Timeouts:
         """Return the error for a request that has timed out."""
         began = self._loop.time() - self._timeout_seconds
         leader = self._node.core.leader
-        cause = "etcdserver: request timed out"
+        cause = TIMED_OUT[1]
         if leader and began < self._leader_lost_at:
             cause += ", possibly due to previous leader failure"
         elif not self._was_connected(leader, since=began):

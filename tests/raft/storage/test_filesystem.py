@@ -12,7 +12,7 @@ from typing import NoReturn
 import pytest
 
 from raft.storage import filesystem
-from raft.storage.filesystem import DiskFiles
+from raft.storage.filesystem import DiskFiles, UnsuitableFileSystem
 from tests.raft.storage.conftest import F_FULLFSYNC
 from tests.support.platforms import needs_linux
 
@@ -117,7 +117,9 @@ def test_file_system_without_locks_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fcntl, "flock", refuse(errno.ENOLCK))
-    with pytest.raises(OSError, match=r"has no locks \(flock\); use another one: .*/a"):
+    with pytest.raises(
+        UnsuitableFileSystem, match=r"has no locks \(flock\); use another one: .*/a"
+    ):
         DiskFiles().create(tmp_path / "a")
 
 
@@ -138,5 +140,7 @@ def test_parent_of_mount_point_is_not_flushed(tmp_path: Path) -> None:
 
 @needs_linux("/proc")
 def test_file_system_that_cannot_flush_directories_is_refused() -> None:
-    with pytest.raises(OSError, match="cannot flush directories; use another one: '/proc'"):
+    with pytest.raises(
+        UnsuitableFileSystem, match="cannot flush directories; use another one: '/proc'"
+    ):
         DiskFiles().flush_directory(Path("/proc"))

@@ -445,7 +445,7 @@ class _Cluster:
     def view(self) -> View:
         client = {name: self._read(name) for name in ("ca.pem", "client.pem")}
         view = self._lab.world.view(self._urls, self.skipped, client)
-        self._lab.failed_probes += view.errors
+        self._lab.failed_probes += [error.url for error in view.errors]
         return view
 
     def health(self, view: View) -> Health | None:

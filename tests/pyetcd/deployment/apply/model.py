@@ -16,7 +16,7 @@ from typing import NamedTuple
 from pyetcd.client import ClientError
 from pyetcd.client.v3.admin import Member
 from pyetcd.deployment import authority, settings
-from pyetcd.deployment.apply.cluster import Probe, View
+from pyetcd.deployment.apply.cluster import FailedProbe, Probe, View
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH
 from pyetcd.deployment.apply.health import Health, Issue
 from pyetcd.deployment.apply.remote import Installed, Service, StepFailed
@@ -373,7 +373,7 @@ class World:
         for url in sorted({*urls, *responding} - skipped):
             host, process = responding.get(url, (None, None))
             if host is None or process is None or not process.talks_to(client):
-                errors.append(f"{url}: {'bad certificate' if host else 'connection refused'}")
+                errors.append(FailedProbe(url, "bad certificate" if host else "connection refused"))
             elif url in urls or self.member_of(host) in members:
                 assert host.own_data is not None
                 leader = self.leader if process.connected_seconds else 0

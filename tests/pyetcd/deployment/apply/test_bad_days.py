@@ -328,7 +328,7 @@ def test_only_the_surveys_wait_for_a_machine_that_is_off(lab: Lab) -> None:
     lab.apply()
     lab.check_converged()
     # Once before the move, and once after it
-    assert sum("//10.0.0.3:" in error for error in lab.failed_probes) == 2
+    assert sum("//10.0.0.3:" in url for url in lab.failed_probes) == 2
 
 
 def test_a_member_counts_again_as_soon_as_it_responds_without_ssh(lab: Lab) -> None:

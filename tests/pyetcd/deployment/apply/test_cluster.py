@@ -125,7 +125,7 @@ def test_a_member_that_only_the_cluster_lists_is_asked_too_unless_it_is_skipped(
     monkeypatch.setattr(LaggingMember, "members", members)
     cluster = Cluster(read, [url])
     [_], [error] = cluster.view()
-    assert error.startswith(f"{unlisted}: ")
+    assert str(error).startswith(f"{unlisted}: ")
     cluster.skipped = {unlisted}
     assert cluster.view().errors == ()
 

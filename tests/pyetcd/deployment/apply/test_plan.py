@@ -10,7 +10,7 @@ import pytest
 from pyetcd.client.v3.admin import Member
 from pyetcd.config.flags import FLAGS
 from pyetcd.deployment import InitError, settings
-from pyetcd.deployment.apply.cluster import Probe, View
+from pyetcd.deployment.apply.cluster import FailedProbe, Probe, View
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired
 from pyetcd.deployment.apply.plan import (
     Action,
@@ -501,7 +501,7 @@ def test_without_a_quorum_no_member_is_restarted_while_a_running_one_is_silent(r
                 situation.stop(name).hide(name if state == "lost" else "")
         survey = situation.survey
         probes = tuple(probe._replace(is_ready=False) for probe in survey.view.probes)
-        errors = tuple(f"{machine.url(2379)}: refused" for machine in machines("b a"))
+        errors = tuple(FailedProbe(machine.url(2379), "refused") for machine in machines("b a"))
         problem = refusal(survey._replace(view=View(probes, errors)))
         assert bool(problem) == (restarts and "silent" in states), states
         assert not problem or f"respond to this machine ({errors[1]}), so" in problem

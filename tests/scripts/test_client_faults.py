@@ -9,7 +9,7 @@ from scripts.bench import failover
 from scripts.bench.client_faults import command
 from scripts.bench.client_faults.libraries import Driver, DriverFailed, Library
 from scripts.bench.client_faults.outcomes import Observation, Outcome, Report, outcome_of
-from scripts.bench.client_faults.report import Cell, render
+from scripts.bench.client_faults.report import Cell, render, unexplained
 from scripts.bench.client_faults.trial import Trial
 
 PERIOD = Observation(began=10, ended=30)
@@ -104,6 +104,21 @@ def test_table_marks_and_explains_worse_cells():
         "",
         "- Worse: kill, Go: lost leases [1, 1], on etcd [0, 0]",
     ]
+
+
+@pytest.mark.parametrize(
+    ("library", "ours", "is_accepted"),
+    [
+        ("Node", Outcome(pause=9), True),
+        ("Node", Outcome(pause=10), False),
+        ("Node", Outcome(pause=9, lost_leases=1), False),
+        ("Go", Outcome(pause=9), False),
+    ],
+)
+def test_explained_cell_is_still_marked_and_may_not_get_worse(library, ours, is_accepted):
+    cells = {("quorum lost, 5 s", library): Cell([ours], [Outcome(pause=6)])}
+    assert (not unexplained(cells)) == is_accepted
+    assert "**" in render(cells)
 
 
 def test_driver_that_does_not_start_all_clients_is_an_error(tmp_path):

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from scripts.bench.client_faults.libraries import BUILD, GO_DRIVER, LIBRARIES, Library
-from scripts.bench.client_faults.report import Cell, render
+from scripts.bench.client_faults.report import Cell, render, unexplained
 from scripts.bench.client_faults.trial import Trial
 from scripts.bench.options import etcd_program, positive
 from scripts.harness import go_programs
@@ -54,7 +54,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def compare(faults: list[str], options: argparse.Namespace) -> bool:
-    """Print the table, and return whether it is complete and no cell is worse. Raises CannotRun."""
+    """Print the table, and return whether it is complete and acceptable. Raises CannotRun."""
     chosen = [LIBRARIES[name] for name in dict.fromkeys(options.libraries)]
     libraries = [library for library in chosen if library.can_be_secure or not options.secure]
     if not libraries:
@@ -84,7 +84,7 @@ def compare(faults: list[str], options: argparse.Namespace) -> bool:
     print(render(cells))
     if missing:
         print(f"- Incomplete: {missing} of {len(trials)} trials have failed or were not run")
-    return not missing and not any(cell.regressions() for cell in cells.values())
+    return not missing and not unexplained(cells)
 
 
 def _plan(

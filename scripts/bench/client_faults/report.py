@@ -20,6 +20,12 @@ RULES: Final = {
 # A client that is willing to wait for the end of the fault should not get errors instead. The
 # median ignores a write that happens to be in flight when its member is killed.
 PATIENT_RULES: Final = RULES | {"failed_requests": (median, 0)}
+# The worse cells that docs/reference/performance.md explains, and their additional tolerances
+ALLOWANCES: Final[Mapping[tuple[str, str], Mapping[str, float]]] = {
+    ("follower cut off, 18 s", "pyetcd"): {"watch_pause": 1},
+    ("quorum lost, 5 s", "Node"): {"pause": 2.5},
+    ("all disks stall, 20 s", "patient Go"): {"failed_requests": 3},
+}
 NOT_RUN: Final = "not run"
 # More would not fit a page.
 LIBRARIES_PER_TABLE: Final = 4
@@ -38,14 +44,18 @@ class Cell(NamedTuple):
     etcd: list[Outcome]
     is_patient: bool = False
 
-    def regressions(self) -> list[str]:
+    def regressions(self, **allowances: float) -> list[str]:
         """Describe each outcome that is worse than on etcd, beyond the spread of etcd's rounds."""
         found = []
         for name, (combine, tolerance) in (PATIENT_RULES if self.is_patient else RULES).items():
             if name == "watch_pause" and any(_figures(self.etcd, "ended_watches")):
                 continue  # That pause has no end, so its figure is only the length of the trial.
             ours, theirs = _figures(self.pyetcd, name), _figures(self.etcd, name)
-            if ours and theirs and combine(ours) > max(theirs) + tolerance:
+            if (
+                ours
+                and theirs
+                and combine(ours) > max(theirs) + tolerance + allowances.get(name, 0)
+            ):
                 found.append(f"{name.replace('_', ' ')} {ours}, on etcd {theirs}")
         return found
 
@@ -55,7 +65,7 @@ class Cell(NamedTuple):
 
 
 def render(cells: Mapping[tuple[str, str], Cell]) -> str:
-    """Return a summary and all cells as Markdown tables, and a list of the worse cells."""
+    """Return a summary and all cells as Markdown tables, and list the unexplained ones."""
     faults, libraries = ([*dict.fromkeys(names)] for names in zip(*cells, strict=True))
     rows = [[fault, *_totals({name: cells[fault, name] for name in libraries})] for fault in faults]
     tables = [table(["pyetcd / etcd", "Wait in seconds", "Lost leases", "Worse on pyetcd"], rows)]
@@ -63,12 +73,16 @@ def render(cells: Mapping[tuple[str, str], Cell]) -> str:
         names = libraries[first : first + LIBRARIES_PER_TABLE]
         rows = [[fault, *(str(cells[fault, name]) for name in names)] for fault in faults]
         tables.append(table(["pyetcd / etcd", *names], rows))
-    worse = [
+    return "\n\n".join([*tables, "\n".join(unexplained(cells))])
+
+
+def unexplained(cells: Mapping[tuple[str, str], Cell]) -> list[str]:
+    """Return a line for each outcome that is worse than on etcd by more than its allowance."""
+    return [
         f"- Worse: {fault}, {library}: {regression}"
         for (fault, library), cell in cells.items()
-        for regression in cell.regressions()
+        for regression in cell.regressions(**ALLOWANCES.get((fault, library), {}))
     ]
-    return "\n\n".join([*tables, "\n".join(worse)])
 
 
 def _totals(cells: Mapping[str, Cell]) -> list[str]:

@@ -26,22 +26,24 @@ class Step(NamedTuple):
     name: str
     # A shell command. It can keep partial results in the directory $RESULTS.
     command: str
-    # If not, its result survives edits of the manual, such as copying its own figures there.
-    reads_manual: bool = True
+    # Patterns of the files that it does not read, so that its result survives their changes
+    unread: tuple[str, ...] = ()
 
 
+_MANUAL: Final = ("docs", "*.md")
+_TESTS: Final = ("tests", ".ci")
 _CLIENTS: Final = (
     'make etcd client-faults ETCD="$PWD/build/etcd/bin/etcd" ETCD_V2=/usr/bin/etcd'
     ' ARGS="--results $RESULTS/trials --jobs 3{}"'
 )
 STEPS: Final = (
     Step("ci", "make ci"),
-    Step("sim", "make sim SECONDS=600", reads_manual=False),
+    Step("sim", "make sim SECONDS=600", (*_MANUAL, ".ci", "*/test_*.py", "tests/mutants")),
     Step("test-extended", "make test-extended"),
-    Step("test-containers", "make test-containers"),
-    Step("safety-mutants", "make safety-mutants", reads_manual=False),
-    Step("client-faults", _CLIENTS.format(""), reads_manual=False),
-    Step("client-faults-tls", _CLIENTS.format(" --secure --rounds 1"), reads_manual=False),
+    Step("test-containers", "make test-containers", _TESTS),
+    Step("safety-mutants", "make safety-mutants", (*_MANUAL, ".ci")),
+    Step("client-faults", _CLIENTS.format(""), _MANUAL + _TESTS),
+    Step("client-faults-tls", _CLIENTS.format(" --secure --rounds 1"), _MANUAL + _TESTS),
 )
 
 
@@ -101,7 +103,7 @@ def _describe(folder: Path) -> str:
 
 
 def _digest(step: Step) -> str:
-    excluded = () if step.reads_manual else (":!docs", ":!*.md")
+    excluded = [f":!{pattern}" for pattern in step.unread]
     files = _git("ls-files", "--stage", "--", ".", *excluded)
     return hashlib.sha256(f"{step.command}\n{files}".encode()).hexdigest()[:12]
 

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 CHEAP = (
     Step("a", "printf a >>build/ran"),
     Step("b", "printf b >>build/ran; . build/b.sh"),
-    Step("c", "printf c >>build/ran", reads_manual=False),
+    Step("c", "printf c >>build/ran", unread=("*.md",)),
 )
 
 

@@ -42,7 +42,7 @@ def assert_free(site: Site, program: Program) -> None:
 # --------------------------------------------------------------------------------------- exclusion
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 def test_holder_keeps_the_lock_beyond_its_ttl_and_the_next_gets_a_higher_token(site: Site):
     _, first = site.holder(TTL)
     second = site.program(TTL).attempt()
@@ -79,7 +79,7 @@ def cancel_repeatedly(site: Site, task: asyncio.Task[object]) -> None:
     assert site.within(0.1, task.done)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("stage", ["acquiring", "waiting", "releasing"])
 def test_cancellation_at_any_moment_leaves_the_lock_free(site: Site, stage: str):
     program, other = site.program(), site.program()
@@ -128,7 +128,7 @@ def test_lock_of_a_crashed_holder_is_free_after_its_ttl(site: Site):
     assert waiter.held.token > holder.held.token
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 def test_holder_that_is_cut_off_learns_of_the_loss_before_the_next_one_enters(site: Site):
     program, holder = site.holder(TTL)
     waiter = site.program(TTL).attempt()
@@ -192,7 +192,7 @@ def test_shortest_deadline_is_enough_for_a_free_lock(site: Site, wait_seconds: f
     assert site.within(0.5, lambda: attempt.holds)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("wait_seconds", [0, 0.3])
 def test_waiter_gives_up_at_its_deadline_and_blocks_nobody(site: Site, wait_seconds: float):
     other, holder = site.holder()
@@ -207,7 +207,7 @@ def test_waiter_gives_up_at_its_deadline_and_blocks_nobody(site: Site, wait_seco
     assert_free(site, other)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("hangs_after", [0, 0.5])
 def test_deadline_holds_while_the_cluster_does_not_respond(site: Site, hangs_after: float):
     other, holder = site.holder()

@@ -85,7 +85,7 @@ def test_certificate_is_valid_for_its_hosts_and_one_label_below_a_wildcard() -> 
             assert issued.names_exactly(others) == ({*others} == {*names})
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", ["app", ""])
 def test_issued_certificate_has_only_its_name_and_purpose_and_cannot_sign(name: str) -> None:
     ca = pair("CN=ca", None)

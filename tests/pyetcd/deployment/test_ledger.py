@@ -126,7 +126,7 @@ def test_certificate_that_is_found_again_stays_revoked_whatever_the_clock_says(
         assert ledger.current(*place).keys() == {new.serial_number, twin.serial_number}
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("listed", [(), HOLDERS])
 def test_certificates_that_an_earlier_release_recorded_need_a_listed_holder(
     tmp_path, listed

@@ -148,7 +148,7 @@ async def test_whitespace_around_the_password_is_reported(
         assert await site.wait(lambda: "begins or ends with a space" in caplog.text)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("size", [1, 3])
 @pytest.mark.parametrize("step", ["log written", "root locked", "v3 password set"])
 @virtual

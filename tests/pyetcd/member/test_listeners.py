@@ -261,7 +261,7 @@ async def test_discovery_service_with_a_certificate_serves_nobody_without_tls(tm
     await service.stop()
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_optional", [False, True])
 @in_loop
 async def test_revocation_closes_open_connections_even_if_tls_is_optional(

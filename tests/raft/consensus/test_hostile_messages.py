@@ -144,7 +144,7 @@ def do_normal_work(world: World, rng: Random) -> None:
                 pass
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.every_build
 @pytest.mark.parametrize("role", ["leader", "follower", "alone", "new"])
 def test_server_survives_forged_messages(role: str) -> None:

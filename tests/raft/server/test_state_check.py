@@ -169,7 +169,7 @@ def serialized(capture: Callable[[list[int], int], bytes]) -> Callable[[], Any]:
     return Members
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "capture",
     [
@@ -291,7 +291,7 @@ async def test_digest_function_overrides_differences_in_capture(
         await stop_all(cluster)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.every_build
 @pytest.mark.parametrize(
     ("programs", "stop_on_divergence", "blamed"),

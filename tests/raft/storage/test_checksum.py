@@ -15,7 +15,7 @@ def test_zlib_ng_is_used_if_it_is_installed() -> None:
     assert crc32 is zlib_ng.crc32
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.every_build
 @pytest.mark.parametrize("start", [0, 1, 2**31, 2**32 - 1])
 def test_checksum_equals_that_of_zlib_for_any_length_and_alignment(start: int) -> None:

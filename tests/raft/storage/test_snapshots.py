@@ -102,7 +102,7 @@ def test_unrelated_file_is_ignored(snapshots: Snapshots, tmp_path: Path) -> None
     assert snapshots.list_files() == []
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.every_build
 def test_snapshot_with_any_flipped_byte_is_refused(snapshots: Snapshots) -> None:
     path = save(snapshots, meta(7))
@@ -113,7 +113,7 @@ def test_snapshot_with_any_flipped_byte_is_refused(snapshots: Snapshots) -> None
             list(snapshots.read(meta(7)))
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.every_build
 def test_truncated_or_extended_snapshot_is_refused(snapshots: Snapshots) -> None:
     path = save(snapshots, meta(7))

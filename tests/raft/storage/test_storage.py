@@ -416,7 +416,7 @@ def test_release_keeps_old_snapshots_only_up_to_a_size(tmp_path: Path) -> None:
     assert kept == [30, 40, 50]
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_full", [False, True])
 def test_release_durably_removes_exactly_the_unneeded_files_beyond_the_limits(
     is_full: bool,

@@ -97,7 +97,7 @@ BATCHES = st.lists(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.every_build
 @settings(
     deadline=None, max_examples=25, suppress_health_check=[HealthCheck.function_scoped_fixture]
@@ -202,7 +202,7 @@ def test_damaged_record_is_reported_with_file_and_offset(tmp_path: Path) -> None
     assert str(caught.value) == expected
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.every_build
 def test_truncated_file_is_refused(tmp_path: Path) -> None:
     path, _ = written(tmp_path, 30, 700, 30)

@@ -282,7 +282,7 @@ async def test_message_on_an_outgoing_stream_closes_it() -> None:
         assert a.envelopes == []
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "purpose",
     [

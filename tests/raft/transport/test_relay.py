@@ -364,7 +364,7 @@ async def test_relay_opens_no_tunnel_to_or_from_a_connected_server_that_is_no_me
             await dial(b.url, request, tls=None, network=Host(network, 3))
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.every_build
 @pytest.mark.parametrize("informed", [2, 3], ids=["relay", "recipient"])
 @virtual

@@ -186,7 +186,7 @@ def test_a_machine_that_may_have_been_installed_by_hand_may_have_lost_its_keys(l
     assert admitting(lab, peer, "PEER") == []
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("change", ["remove node4", "move node4=10.0.0.5"])
 def test_a_machine_is_remembered_when_it_leaves_the_list(lab: Lab, change: str) -> None:
     """It may have been installed without this folder, and must then be uninstalled."""

@@ -124,7 +124,7 @@ def test_no_revocation_is_postponed_once_any_machine_has_it(digests: dict[str, s
     assert postpone(folder, empty) == empty
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("digests", [{}, UNCONFIRMED])
 def test_a_member_keeps_a_peer_certificate_that_was_issued_to_another(digests) -> None:
     create()

@@ -18,7 +18,7 @@ def stop(lab: Lab, *numbers: int) -> None:
     lab.wait()
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("setting", [CRASHING, TINY_QUOTA, ALARMING])
 @pytest.mark.parametrize(("was_up", "returns"), PAIRS)
 def test_a_failed_change_reaches_other_members_only_if_this_one_never_ran(

@@ -152,7 +152,7 @@ def test_a_member_returns_to_its_old_machine_if_the_cluster_rejects_the_new_addr
     assert lab.world.is_ready(lab.world.host(2))
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("keeps_id", [False, True])
 def test_a_member_that_comes_up_in_another_cluster_is_reverted(
     lab: Lab, monkeypatch: pytest.MonkeyPatch, keeps_id: bool
@@ -252,7 +252,7 @@ def test_a_fault_during_the_run_stops_the_restarts(lab: Lab, fault: str) -> None
     recovers(lab)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("numbers", [(2,), (1, 2, 3)])
 def test_the_restarts_stop_once_a_quorum_of_the_others_is_not_visible(
     lab: Lab, numbers: tuple[int, ...]
@@ -450,7 +450,7 @@ def test_members_that_all_hang_are_restarted_together(lab: Lab) -> None:
     assert restarted(recovers(lab)) == ["node1", "node2", "node3"]
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("is_degraded", [False, True])
 def test_an_election_is_not_mistaken_for_an_outage(lab: Lab, is_degraded: bool) -> None:
     lab.deploy()
@@ -464,7 +464,7 @@ def test_an_election_is_not_mistaken_for_an_outage(lab: Lab, is_degraded: bool) 
     assert restarted(result.events) == ["node2", "node3", "node1"]
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("setting", [CRASHING, HANGING])
 def test_a_failure_is_reverted_if_the_quorum_returns_during_the_run(lab: Lab, setting: str) -> None:
     lab.deploy()
@@ -498,7 +498,7 @@ def test_a_failed_installation_is_reverted_without_a_quorum(lab: Lab) -> None:
     assert not lab.world.host(2).process.has(SETTING)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("setting", "is_reverted"), [(CRASHING, True), (HANGING, False), (SETTING, False)]
 )
@@ -857,7 +857,7 @@ def test_some_tasks_need_every_machine(lab: Lab, flags: str) -> None:
 # --------------------------------------------------------------------------------- certificates
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("fault", ["reloads", "shows_certificate"])
 def test_certificates_that_a_member_is_not_seen_to_load_are_reverted_without_a_restart(
     lab: Lab, fault: str
@@ -871,7 +871,7 @@ def test_certificates_that_a_member_is_not_seen_to_load_are_reverted_without_a_r
     recovers(lab)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     "setting", ["ETCD_CERT_FILE=/etc/own.pem", "ETCD_ADVERTISE_CLIENT_URLS=http://10.0.0.1:2379"]
 )
@@ -981,7 +981,7 @@ def test_two_members_cannot_share_a_machine(lab: Lab) -> None:
     recovers(lab, source("1.5"))
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("path", [SETTINGS, UNIT_PATH])
 def test_another_installation_is_neither_adopted_nor_replaced(lab: Lab, path: str) -> None:
     lab.init(members(1))
@@ -998,7 +998,7 @@ def test_a_running_service_without_its_files_is_not_replaced(lab: Lab) -> None:
     assert "another installation of pyetcd (a running service)" in lab.refuse()
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("file", ["shared.env", "members/node1.env", "../node1/pyetcd.env"])
 @pytest.mark.parametrize("moment", ["at the prompt", "after confirm node1"])
 def test_an_edit_of_the_folder_during_the_run_is_neither_lost_nor_overlooked(

@@ -180,7 +180,7 @@ async def test_member_gives_up_its_log_for_a_rival_only_if_its_cluster_is_certai
         check_conflict(member.config)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("informant", "bcd")
 @virtual
 async def test_removed_member_gives_up_its_log_only_for_a_successor_in_its_own_cluster(

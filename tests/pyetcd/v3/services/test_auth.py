@@ -487,7 +487,7 @@ def test_watch_must_log_in_when_auth_is_enabled(common_name):
     assert (call.messages, call.ended[0]) == ([], UNAVAILABLE)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.every_build
 @pytest.mark.parametrize("header", ["token", "authorization"])
 def test_watch_continues_on_a_member_that_learns_late_that_auth_is_enabled(header):
@@ -658,7 +658,7 @@ def test_waiter_needs_permission_when_it_acquires_the_lock(method, message, name
         assert behind.ended == "OK"
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.every_build
 @pytest.mark.parametrize("is_retry_early", [False, True])
 def test_retry_of_a_refused_waiter_is_the_only_holder(is_retry_early):

@@ -43,7 +43,7 @@ def lagging(world: Secured, patch: pytest.MonkeyPatch, *, leads: bool = False) -
     return Client(cluster, member)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("leads", [False, True])
 @pytest.mark.parametrize("user", ["alice", ""])
 def test_every_administrative_call_is_checked_against_the_current_users(monkeypatch, user, leads):

@@ -18,6 +18,11 @@ def test_name_must_be_complete_and_never_hides_an_id(name, member_id):
     assert id_of_name(name, NAMES) == member_id
 
 
+@pytest.mark.parametrize("name", ["A1", "0a1"])
+def test_other_spellings_of_an_id_take_precedence_too(name):
+    assert id_of_name(name, {"a1": "node1", "a2": name}) is None
+
+
 def test_ambiguous_name_is_rejected():
     with pytest.raises(BadSetting, match="pass the ID a6 or a7"):
         id_of_name("x", NAMES)

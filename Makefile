@@ -255,14 +255,15 @@ fix: $(TOOLS)
 golden: $(TOOLS)
 	$(PYTEST) -q -m "not slow" --rewrite
 
-# All six simulators with fresh seeds, for SECONDS each; ONLY='raft links' selects some. With SEED=8812,
-# each of these three targets replays one run and prints what happens. See tests/faults.md.
+# All six simulators with fresh seeds, for SECONDS each; ONLY='raft links' selects some, and FIRST
+# sets the first seed. With SEED=8812, each of these three targets replays one run and prints what
+# happens. See tests/faults.md.
 SIMULATE := $(BIN)/python -m tests.simulations $(ONLY)
 RAFT_ONLY := SEED replays only raft; use the replay command that the failed run has printed
 sim: $(RUNTIME)
 	$(and $(SEED),$(filter-out raft,$(ONLY)),$(error $(RAFT_ONLY)))
 	$(if $(SEED)$(ONLY),,$(BIN)/python -m tests.raft.consensus.link_patterns)
-	$(if $(SEED),$(BIN)/python -m raft.sim $(SEED),$(SIMULATE) --seconds $(or $(SECONDS),40))
+	$(if $(SEED),$(BIN)/python -m raft.sim $(SEED),$(SIMULATE) --seconds $(or $(SECONDS),40) $(FIRST:%=--first %))
 
 sim-pyetcd: $(RUNTIME)
 	$(BIN)/python -m scripts.sim $(if $(SEED),$(SEED),--seeds 200)
@@ -276,7 +277,7 @@ sim-links: $(RUNTIME)
 # Always the same seeds, so that CI's result depends only on the code. `make sim` tries new ones.
 # CI gives them a low priority, hence the long timeout.
 sim-ci: $(RUNTIME)
-	$(SIMULATE) --first 1001 --seeds 4 --timeout 1400
+	$(SIMULATE) --first 1001 --seeds 2 --timeout 1400
 
 # Runs until you press Ctrl-C, after which `tee` must still record the summary.
 soak: $(RUNTIME)

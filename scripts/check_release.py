@@ -38,7 +38,12 @@ _CLIENTS: Final = (
 )
 STEPS: Final = (
     Step("ci", "make ci"),
-    Step("sim", "make sim SECONDS=600", (*_MANUAL, ".ci", "*/test_*.py", "tests/mutants")),
+    # The digest is the first seed, so new code gets new seeds, but a retry cannot evade a failure.
+    Step(
+        "sim",
+        "make sim SECONDS=600 FIRST=${RESULTS##*-}",
+        (*_MANUAL, ".ci", "*/test_*.py", "tests/mutants"),
+    ),
     Step("test-extended", "make test-extended"),
     Step("test-containers", "make test-containers", _TESTS),
     Step("safety-mutants", "make safety-mutants", (*_MANUAL, ".ci")),
@@ -81,7 +86,7 @@ def _run(step: Step, folder: Path, checkout: object) -> bool:
     print(f"Running {step.name}; its output goes to {folder}.log", flush=True)
     started = time.monotonic()
     try:
-        with open(f"{folder}.log", "w") as log:
+        with open(f"{folder}.log", "a") as log:
             command = ["sh", "-c", step.command]
             status = subprocess.call(
                 command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log

@@ -37,9 +37,10 @@ def run(*arguments: str, b: str = "true") -> tuple[int, str]:
 def test_only_the_failed_step_is_repeated(capsys):
     assert run(b="echo reason >&2; false") == (1, "abc")
     summary = re.search(r"a +passed.*\n +b +failed.* (\S+)\n +c +passed", capsys.readouterr().out)
-    assert Path(summary[1]).read_text() == "reason\n"
+    assert run(b="kill -9 $$") == (1, "b")
     assert run() == (0, "b")
     assert run() == (0, "")
+    assert Path(summary[1]).read_text() == "reason\n"
 
 
 def test_interrupted_step_continues_with_its_partial_results(capsys, monkeypatch):
@@ -84,6 +85,24 @@ def test_variables_of_the_caller_cannot_narrow_a_step(monkeypatch):
     monkeypatch.setenv("ONLY", "raft")
     monkeypatch.setenv("MAKEFLAGS", "--ignore-errors")
     assert run(b='test -z "$ONLY$MAKEFLAGS"') == (0, "abc")
+
+
+@pytest.mark.parametrize(
+    ("changed", "repeated"),
+    [
+        ("pyetcd/new.py", [step.name for step in STEPS]),
+        ("docs/new.md", ["ci", "test-extended", "test-containers"]),
+        ("tests/raft/test_new.py", ["ci", "test-extended", "safety-mutants"]),
+        ("tests/simulations/new.py", ["ci", "sim", "test-extended", "safety-mutants"]),
+    ],
+)
+def test_real_steps_are_repeated_if_they_read_the_changed_file(capsys, changed, repeated):
+    steps = [step._replace(command="true") for step in STEPS]
+    main([], steps)
+    capsys.readouterr()
+    commit({changed: "1"})
+    main([], steps)
+    assert re.findall(r"Running (\S+);", capsys.readouterr().out) == repeated
 
 
 def test_real_steps_name_targets_that_exist():

@@ -42,6 +42,8 @@ PROJECT = {
         ("raft/new.py", "raft/server/test_parts.py", False),
         ("raft/README.md", "raft/test_codec.py", False),
         ("pyetcd/v3/machine/permissions.py", "pyetcd/v3/services/test_access.py", True),
+        ("raft/objects/lock.py", "locks/test_contract.py", True),
+        ("pyetcd/ui/static/new.js", "ui/test_demonstration.py", True),
         ("tests/raft/test_codec.py", "raft/test_codec.py", True),
         ("tests/raft/test_codec.py", "raft/test_objects.py", False),
         ("tests/raft/test_deleted.py", "raft/test_deleted.py", False),
@@ -82,7 +84,9 @@ def test_changes_include_the_branch_and_untracked_files_but_no_moved_lines(rule)
 
 
 @pytest.mark.slow
-def test_slow_test_catches_a_mistake(rule):
+@pytest.mark.parametrize("mark", ["@pytest.mark.slow", ""])
+def test_slow_and_quick_tests_of_the_package_catch_a_mistake(rule, mark):
+    commit({"tests/raft/rules/test_rule.py": f"{HEADER}{mark}\n\ndef test_tie(): assert admit(2)"})
     rule.write_text(RULE.replace("<=", "<"))
     status, output = check()
     assert (status, "test_rule.py::test_tie" in output) == (1, True)

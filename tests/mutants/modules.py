@@ -14,6 +14,7 @@ from random import Random
 import pytest
 
 from tests.changes.difference import added_lines
+from tests.mutants.catches import Catches
 from tests.mutants.operators import Mutant, mutants_of
 from tests.mutants.runner import Runner, summary
 
@@ -39,12 +40,16 @@ def main() -> None:
 
 
 def try_mutants(
-    mutants: list[Mutant], tests: list[str], markers: str, seconds: float
+    mutants: list[Mutant],
+    tests: list[str],
+    markers: str,
+    seconds: float,
+    catches: Catches | None = None,
 ) -> Counter[str]:
     """Print the mutants that are neither caught nor marked, and count the outcomes."""
     marks = equivalents()
     unmarked = [mutant for mutant in mutants if mutant.name not in marks.get(mutant.path, ())]
-    runner = Runner(unmarked, seconds)
+    runner = Runner(unmarked, seconds, catches)
     # Native tracebacks are the quickest to format.
     arguments = ["-qq", "--tb=native", "-ptests.mutants.no_shrinking", "-pno:cacheprovider"]
     if unmarked and (status := pytest.main([*arguments, "-m", markers, *tests], plugins=[runner])):

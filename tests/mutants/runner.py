@@ -26,6 +26,7 @@ import pytest
 from _pytest.runner import runtestprotocol
 from coverage import Coverage
 
+from tests.mutants.catches import Catches
 from tests.mutants.operators import Mutant
 
 _MEMORY_LIMIT: Final = 4 << 30  # A mutant may allocate without end.
@@ -40,8 +41,9 @@ class _Failure(NamedTuple):
 class Runner:
     """Prints the mutants that no test notices, and counts the outcomes."""
 
-    def __init__(self, mutants: list[Mutant], seconds: float) -> None:
+    def __init__(self, mutants: list[Mutant], seconds: float, record: Catches | None) -> None:
         self.outcomes: Counter[str] = Counter()
+        self._known_catches = record
         self._mutants = mutants
         self._seconds = seconds
         self._tests: list[pytest.Item] = []
@@ -117,6 +119,8 @@ class Runner:
             del self._durations[culprit]  # It depends on the tests before it, or is flaky.
             return self._try(mutant)
         self._catches[mutant.path, culprit] += 1
+        if self._known_catches is not None:
+            self._known_catches.add(mutant, self._tests[culprit].path)
         return "caught"
 
     def _is_to_blame(self, mutant: Mutant, failure: _Failure) -> bool:

@@ -1,20 +1,23 @@
 """Mutate the changed lines of the files in safety.toml, and fail if an unmarked mutant survives."""
 
 import argparse
-import math
 import sys
 import tomllib
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 from typing import Final
 
 from scripts.harness.releases import PREVIOUS, RELEASES
-from tests.mutants.modules import select, try_mutants
-from tests.mutants.runner import summary
+from tests.mutants.catches import Catches
+from tests.mutants.modules import equivalents, select, try_mutants
+from tests.mutants.operators import Mutant
 
 AREAS: Final = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
+CATCHES: Final = Catches(Path("build/mutants"))
+# For how long the quick tests may try each mutant
+QUICK_SECONDS: Final = 2
 
 
 def main() -> int:
@@ -32,17 +35,23 @@ def main() -> int:
         default=RELEASES[PREVIOUS],
         help="mutate the lines added since this commit (default: the last release)",
     )
-    parser.add_argument("--seconds", type=float, default=math.inf, help="limit a mutant's tests")
+    parser.add_argument(
+        "--seconds", type=float, default=15, help="of an area's tests per mutant (default: 15)"
+    )
     options = parser.parse_args()
-    outcomes: Counter[str] = Counter()
+    groups = group_by_tests(options.area or AREAS)
+    everything = [path for paths in groups.values() for path in paths]
     # pytest can run only once in a process.
     with ProcessPoolExecutor(1, max_tasks_per_child=1) as pool:
-        for tests, paths in group_by_tests(options.area or AREAS).items():
-            if any(select(path, options.since) for path in paths):
-                trial = pool.submit(try_files, paths, list(tests), options.since, options.seconds)
-                outcomes += trial.result()
-    print(summary(outcomes) or "these lines have no mutants")
-    return 0 if outcomes.keys() <= {"caught", "equivalent"} else 1
+        # The quick tests catch most mutants, for a fraction of the time that the slow ones need.
+        pool.submit(try_files, everything, options.since, [], "not slow", QUICK_SECONDS).result()
+        for tests, paths in groups.items():
+            if uncaught(paths, options.since):
+                arguments = paths, options.since, list(tests), "not extended", options.seconds
+                pool.submit(try_files, *arguments).result()
+    left = uncaught(everything, options.since)
+    print(f"\nMutants that are neither caught nor marked: {len(left)}", *left, sep="\n")
+    return 1 if left else 0
 
 
 def group_by_tests(areas: Iterable[str]) -> dict[tuple[str, ...], list[str]]:
@@ -56,9 +65,18 @@ def group_by_tests(areas: Iterable[str]) -> dict[tuple[str, ...], list[str]]:
     return groups
 
 
-def try_files(paths: list[str], tests: list[str], since: str, seconds: float) -> Counter[str]:
-    mutants = [mutant for path in paths for mutant in select(path, since)]
-    return try_mutants(mutants, tests, "not extended", seconds)
+def uncaught(paths: list[str], since: str) -> list[Mutant]:
+    marks = equivalents()
+    return [
+        mutant
+        for path in paths
+        for mutant in select(path, since)
+        if mutant not in CATCHES and mutant.name not in marks.get(path, ())
+    ]
+
+
+def try_files(paths: list[str], since: str, tests: list[str], markers: str, seconds: float) -> None:
+    try_mutants(uncaught(paths, since), tests, markers, seconds, CATCHES)
 
 
 if __name__ == "__main__":

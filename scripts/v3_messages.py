@@ -61,7 +61,8 @@ def main(check: bool) -> None:
 
 def modules() -> dict[Path, str]:
     """Return the text of each generated module."""
-    files = [file for file in read_definitions().file if not file.name.startswith("google/")]
+    definitions = with_http_paths(read_definitions())
+    files = [file for file in definitions.file if not file.name.startswith("google/")]
     homes = {
         f".{file.package}.{message.name}": module_name(file)
         for file in files
@@ -79,21 +80,27 @@ def module_name(file: FileDescriptorProto) -> str:
 
 
 def read_definitions() -> FileDescriptorSet:
-    """Return the definitions as protoc understands them, with comments and HTTP paths."""
+    """Return the definitions as protoc understands them, with their comments."""
     names = sorted(str(path.relative_to(PROTO)) for path in PROTO.rglob("*.proto"))
     google = Path(grpc_tools.__file__).parent / "_proto"
     with NamedTemporaryFile() as output:
         options = ["--include_source_info", f"--descriptor_set_out={output.name}"]
         if protoc.main(["protoc", f"-I{PROTO}", f"-I{google}", *options, *names]):
             sys.exit("protoc refused the definitions")
-        data = output.read()
-    # The HTTP paths are readable only once their annotation is registered.
+        return FileDescriptorSet.FromString(output.read())
+
+
+def with_http_paths(definitions: FileDescriptorSet) -> FileDescriptorSet:
+    """Register the annotation of the HTTP paths, and parse the definitions again.
+
+    The registration is global, and fails in a process that has imported Google's own annotation.
+    """
     pool = descriptor_pool.Default()
-    for file in FileDescriptorSet.FromString(data).file:
+    for file in definitions.file:
         if file.name == HTTP_ANNOTATIONS:
             pool.AddSerializedFile(file.SerializeToString())
     message_factory.GetMessageClassesForFiles([HTTP_ANNOTATIONS], pool)
-    return FileDescriptorSet.FromString(data)
+    return FileDescriptorSet.FromString(definitions.SerializeToString())
 
 
 def recursive_messages(files: list[FileDescriptorProto]) -> set[str]:

@@ -14,11 +14,12 @@ test-slow-docs: $(TOOLS)
 	$(SLOW) tests/docs
 
 CLIENTS := clients pyetcd/client pyetcd/ctl
+BACKUPS := pyetcd/backup pyetcd/deployment
 test-slow-pyetcd: $(TOOLS)
-	$(SLOW) tests/pyetcd $(addprefix --ignore tests/,pyetcd/backup $(CLIENTS))
+	$(SLOW) tests/pyetcd $(addprefix --ignore tests/,$(BACKUPS) $(CLIENTS))
 
 test-slow-backups: $(TOOLS)
-	$(SLOW) tests/pyetcd/backup
+	$(SLOW) $(addprefix tests/,$(BACKUPS))
 
 test-slow-clients: $(TOOLS) $(PYTHON_ETCD3)
 	$(SLOW) $(addprefix tests/,$(CLIENTS))

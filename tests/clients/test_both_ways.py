@@ -40,7 +40,7 @@ class Ended(NamedTuple):
     error: str
 
 
-@pytest.fixture(params=SERVERS)
+@pytest.fixture(params=["pyetcd", pytest.param("etcd", marks=pytest.mark.extended)])
 def server(request: pytest.FixtureRequest) -> list[str]:
     """The program that runs the members."""
     return SERVERS[request.param]
@@ -208,6 +208,7 @@ def test_endpoints_and_users_come_from_flags_or_variables(
         assert same("-u root:pw user list", wrong) == (0, "root\n", "")
 
 
+@pytest.mark.extended
 def test_debug_prints_the_requests_as_curl_commands(tmp_path: Path, server: list[str]) -> None:
     with Cluster(tmp_path, command=server, size=1) as cluster:
         url = cluster.members[0].client_url

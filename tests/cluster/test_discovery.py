@@ -97,6 +97,7 @@ def wait_formed(members: list[Member]) -> None:
         )
 
 
+@pytest.mark.extended
 def test_additional_member_becomes_a_proxy(make: Make, store: Member) -> None:
     url = token(store)
     members = [joiner(make, f"infra{number}", url) for number in range(3)]
@@ -174,6 +175,7 @@ def health(url: str, tls: ssl.SSLContext | None = None) -> int:
         return 0
 
 
+@pytest.mark.extended
 def test_token_of_the_discovery_service_survives_its_restart(make: Make, tmp_path: Path) -> None:
     service, url = start_service(make, "--data-dir", str(tmp_path / "tokens"))
     new = request(f"{url}/new?size=3").body.decode()
@@ -275,6 +277,7 @@ def test_members_find_each_other_through_dns(make: Make) -> None:
     assert os.listdir(proxy.data_dir) == ["proxy"]
 
 
+@pytest.mark.extended
 def test_pyetcdctl_finds_members_through_dns(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         down, *others = cluster.members

@@ -46,6 +46,7 @@ def test_commands_of_the_summary_work_in_any_directory(cluster: LocalCluster) ->
     assert printed == "OK\ninfra0 killed\nmessage\nhello\ninfra0 started\n"
 
 
+@pytest.mark.extended
 def test_isolated_and_paused_members_miss_writes_until_they_are_started(
     cluster: LocalCluster,
 ) -> None:
@@ -68,6 +69,7 @@ def test_members_do_not_outlive_a_killed_playground(cluster: LocalCluster) -> No
     wait_for(lambda: all(map(port_is_free, cluster.ports)), 30, "the members to exit")
 
 
+@pytest.mark.extended
 def test_restart_ignores_an_alarm_and_the_ports_of_another_server(cluster, monkeypatch) -> None:
     members = f"http://127.0.0.1:{cluster.ports[0]}/v2/members"
     member_id = int(request(members).json()["members"][0]["id"], 16)
@@ -79,12 +81,14 @@ def test_restart_ignores_an_alarm_and_the_ports_of_another_server(cluster, monke
     assert port_is_free(port)
 
 
+@pytest.mark.extended
 def test_member_starts_without_quorum(cluster: LocalCluster) -> None:
     for name in ("infra0", "infra1", "infra2"):
         cluster.command("kill", name)
     assert cluster.command("start", "infra0") == "infra0 started\n"
 
 
+@pytest.mark.extended
 def test_two_concurrent_starts_launch_one_process(cluster: LocalCluster) -> None:
     """The playground would forget the other process, which would outlive it."""
     cluster.command("kill", "infra0")
@@ -116,6 +120,7 @@ def test_stopped_cluster_continues_with_its_data(cluster: LocalCluster) -> None:
     assert request(cluster.key(0)).json()["node"]["value"] == "hello"
 
 
+@pytest.mark.extended
 def test_second_cluster_is_refused_with_the_reason(cluster: LocalCluster, tmp_path: Path) -> None:
     port = cluster.ports[0]
     assert cluster.command() == "error: the cluster is already running\n"
@@ -127,6 +132,7 @@ def test_second_cluster_is_refused_with_the_reason(cluster: LocalCluster, tmp_pa
     assert cluster.command("kill", "infra0") == "infra0 killed\n"
 
 
+@pytest.mark.extended
 def test_member_that_cannot_start_is_reported_with_its_reason(cluster: LocalCluster) -> None:
     cluster.command("kill", "infra0")
     log = next((cluster.directory / "local-cluster" / "infra0.etcd").rglob("*.wal"))
@@ -135,6 +141,7 @@ def test_member_that_cannot_start_is_reported_with_its_reason(cluster: LocalClus
     assert printed.startswith("error: infra0 has exited; local-cluster/infra0.log ends with: ")
 
 
+@pytest.mark.extended
 def test_remaining_members_start_after_one_was_removed(cluster: LocalCluster) -> None:
     members = f"http://127.0.0.1:{cluster.ports[1]}/v2/members"
     listed = {member["name"]: member["id"] for member in request(members).json()["members"]}

@@ -150,7 +150,9 @@ def v2_keys(node: dict[str, Any]) -> dict[str, tuple[object, ...]]:
 
 
 @each_version
-@pytest.mark.parametrize("writes", [5, 40], ids=["log", "snapshot-and-log"])
+@pytest.mark.parametrize(
+    "writes", [pytest.param(5, marks=pytest.mark.extended), 40], ids=["log", "snapshot-and-log"]
+)
 def test_v2_keys_and_users_migrate_from_etcd_to_pyetcd(
     tmp_path: Path, etcd: Etcd, writes: int
 ) -> None:

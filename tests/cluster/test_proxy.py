@@ -115,6 +115,7 @@ def test_proxied_stream_closes_when_the_client_disconnects(cluster: Cluster, pro
     wait_for(lambda: watchers(cluster) == 0, 10, "the watch to end")
 
 
+@pytest.mark.extended
 def test_proxy_without_members_returns_503_and_recovers(cluster: Cluster, proxy: Member) -> None:
     proxy.put("key", "kept")
     for member in cluster.members:
@@ -130,6 +131,7 @@ def test_proxy_without_members_returns_503_and_recovers(cluster: Cluster, proxy:
     assert proxy.value("key", quorum="true") == "kept"
 
 
+@pytest.mark.extended
 def test_proxy_uses_added_members_and_drops_removed_ones(cluster: Cluster, proxy: Member) -> None:
     proxy.terminate()
     proxy.flags += ["-proxy-refresh-interval", "200"]
@@ -172,6 +174,7 @@ def test_proxy_works_with_certificates_on_both_sides(tmp_path: Path) -> None:
             proxy.close()
 
 
+@pytest.mark.extended
 def test_proxy_becomes_a_member(cluster: Cluster, proxy: Member) -> None:
     cluster.wait_connected()
     member = cluster.new_member("proxy")

@@ -71,7 +71,11 @@ def test_backups_are_checked_and_copied_and_deleted_keys_are_recovered(
     assert status.read_text() == later
 
 
-@pytest.mark.parametrize("etcd", [shutil.which("etcd") or "", str(ETCD)], ids=["3.4", "3.5"])
+@pytest.mark.parametrize(
+    "etcd",
+    [pytest.param(shutil.which("etcd") or "", marks=pytest.mark.extended), str(ETCD)],
+    ids=["3.4", "3.5"],
+)
 def test_mirror_moves_the_keys_and_copies_later_changes_back(
     request: pytest.FixtureRequest, etcd: str, tmp_path: Path
 ) -> None:

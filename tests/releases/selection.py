@@ -4,8 +4,8 @@ import pytest
 
 from scripts.harness.releases import RELEASES
 
-# The first release differs most from this one, and users upgrade from the last two.
-_IN_CI = {*list(RELEASES)[:1], *list(RELEASES)[-2:]}
+# The first release differs most from this one, and users upgrade from the last.
+_IN_CI = {*list(RELEASES)[:1], *list(RELEASES)[-1:]}
 
 
 def case(release: str, value: str) -> object:

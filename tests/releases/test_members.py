@@ -15,6 +15,7 @@ from pyetcd.server.branches.revision_floor import JUMPED
 from scripts.harness.processes import OTHER_SERVER, Cluster, Member
 from tests.pyetcd.backup.restoring import restore
 from tests.releases.members import ARCHIVES, RESTORED, check_ends, contents, place
+from tests.releases.selection import case
 
 MEMBERS = sorted(path.name.removesuffix(".tar.xz") for path in ARCHIVES.glob("*.tar.xz"))
 ALONE = [name for name in MEMBERS if not name.endswith("-cluster")]
@@ -69,7 +70,9 @@ def index_of_write(member: Member) -> int:
 
 @only_pyetcd
 @pytest.mark.slow
-@pytest.mark.parametrize("name", MEMBERS)
+@pytest.mark.parametrize(
+    "name", [name if name in ALONE else case(name.split("-")[0], name) for name in MEMBERS]
+)
 def test_killed_members_start_with_all_their_data(name: str, tmp_path: Path) -> None:
     expected = unpack(name, tmp_path)["last"]
     size = len(list(tmp_path.glob("*.etcd")))

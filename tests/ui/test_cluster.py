@@ -57,6 +57,7 @@ def test_click_kills_leader_and_shows_election(local_cluster, page):
     wait_for(lambda: figures.all_text_contents() == ["–"] * 10, 30, "no stale figures")
 
 
+@pytest.mark.extended
 def test_partitioned_member_does_not_hide_a_new_member(local_cluster, page, peer_url):
     page.goto(f"http://127.0.0.1:{local_cluster.ports[0] - 1}/")
     page.get_by_text("healthy").nth(2).wait_for()

@@ -16,6 +16,7 @@ CARDS_FIT = """[...document.querySelectorAll("article")]
     .every(card => card.getBoundingClientRect().bottom + scrollY <= innerHeight)"""
 
 
+@pytest.mark.extended
 def test_first_key_appears_and_survives_the_loss_of_each_member(
     local_cluster, page, tmp_path, monkeypatch, capfd
 ):

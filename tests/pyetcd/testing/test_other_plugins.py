@@ -72,6 +72,7 @@ async def test_servers(etcd):
     run(pytester, tests, "-p anyio").assert_outcomes(passed=2)
 
 
+@pytest.mark.extended
 def test_fixtures_work_with_xdist_in_random_order(pytester: pytest.Pytester) -> None:
     tests = """
 @pytest.mark.parametrize("number", range(2))
@@ -115,6 +116,7 @@ def test_fixtures_work_if_gevent_patches_in_conftest(pytester: pytest.Pytester) 
     assert (result.ret, result.errlines) == (0, [])
 
 
+@pytest.mark.extended
 def test_fixtures_work_if_gevent_patches_while_the_server_runs(pytester: pytest.Pytester) -> None:
     first = """
 @pytest.mark.filterwarnings("ignore:Monkey-patching")

@@ -19,7 +19,7 @@ from tests.pyetcd.v3.transport.grpc_calls import call
 pytestmark = pytest.mark.sources_only("changes constants")
 
 
-@pytest.fixture(params=range(4))
+@pytest.fixture(params=[pytest.param(0, marks=pytest.mark.extended), 1, 2, 3])
 def server(request: pytest.FixtureRequest) -> Iterator[Server]:
     """Return a server whose steps, pages and pieces have one to three items."""
     with limits_of(Options(request.param, small_steps=True)), Server() as server:

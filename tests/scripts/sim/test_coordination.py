@@ -46,6 +46,7 @@ def test_short_run_violates_no_guarantee(seed: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_run_without_faults_uses_every_recipe_and_loses_no_lease() -> None:
     counts = passed(Scenario(QUIET, EVERYONE)).counts
     expected = [

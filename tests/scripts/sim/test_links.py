@@ -62,6 +62,7 @@ def test_history_is_checked_through_crashes_and_a_slow_link() -> None:
 RELAYED_SNAPSHOT = CUT_LINK._replace(condition=STALE, impaired=2, capacity=SEPARATE)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "case", [RELAYED_SNAPSHOT, Case(3, frozenset(), 0, THROTTLED, 0, capacity=SHARED)], ids=str
 )

@@ -36,6 +36,7 @@ def write_slowly(cluster: BackedUpCluster, seconds: int) -> None:
         cluster.run(0.8)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("has_another_branch", [False, True])
 def test_cluster_needs_little_more_than_one_request_per_shipment(has_another_branch: bool) -> None:
     storage = Storage()

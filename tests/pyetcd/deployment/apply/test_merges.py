@@ -15,7 +15,7 @@ from tests.pyetcd.deployment.apply.team import RESOLUTIONS, Administrator, commi
 
 pytestmark = pytest.mark.slow
 
-SEEDS = [*range(4), *(pytest.param(seed, marks=pytest.mark.extended) for seed in range(4, 40))]
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.extended) for seed in range(1, 40))]
 
 
 def works(lab: Lab, certificate: bytes) -> bool:

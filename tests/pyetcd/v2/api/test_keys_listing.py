@@ -131,6 +131,7 @@ def test_large_listing_has_no_later_writes():
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.usefixtures("collector_off")
 @pytest.mark.parametrize("query", ["", "?sorted=true", "?recursive=true&sorted=true"])
 def test_huge_listing_never_blocks_loop_for_50_milliseconds(query: str):

@@ -211,7 +211,8 @@ class Program:
         method = self.channel.stream_unary(
             "/etcdserverpb.Lease/LeaseKeepAlive", Message.encode, LeaseKeepAliveResponse.decode
         )
-        assert method(iter([LeaseKeepAliveRequest(self._lease_id)]), timeout=25).TTL == 600
+        # If its commit takes over half a second, a renewal reports only the time that is left.
+        assert method(iter([LeaseKeepAliveRequest(self._lease_id)]), timeout=25).TTL > 0
 
     def call(self, name: str, request: Message, response: type[Message]) -> Any:
         method = self.channel.unary_unary(

@@ -1,6 +1,7 @@
 """A follower keeps serving its clients while its link to the leader is down, and health says so."""
 
 import re
+from functools import partial
 
 import pytest
 
@@ -44,8 +45,8 @@ def check_serves(member, other):
         assert client.get_value("key") == b"other"
         assert [next(events).kv.value for _ in range(2)] == [b"own", b"other"]
     lease = member.request("POST", "/v3/lease/grant", body={"TTL": 60}).json()["ID"]
-    renewed = member.request("POST", "/v3/lease/keepalive", body={"ID": lease})
-    assert renewed.json()["result"]["TTL"] == "60"
+    renew = partial(member.request, "POST", "/v3/lease/keepalive", body={"ID": lease})
+    wait_for(lambda: renew().json()["result"]["TTL"] == "60", what="a renewal that is not late")
     assert member.request("GET", "/readyz").status == 200
 
 

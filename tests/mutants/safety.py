@@ -1,6 +1,7 @@
 """Mutate the changed lines of the files in safety.toml, and fail if an unmarked mutant survives."""
 
 import argparse
+import math
 import sys
 import tomllib
 from collections import defaultdict
@@ -35,9 +36,7 @@ def main() -> int:
         default=RELEASES[PREVIOUS],
         help="mutate the lines added since this commit (default: the last release)",
     )
-    parser.add_argument(
-        "--seconds", type=float, default=15, help="of an area's tests per mutant (default: 15)"
-    )
+    parser.add_argument("--seconds", type=float, default=math.inf, help="limit a mutant's tests")
     options = parser.parse_args()
     groups = group_by_tests(options.area or AREAS)
     everything = [path for paths in groups.values() for path in paths]

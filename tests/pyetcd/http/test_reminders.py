@@ -12,7 +12,7 @@ from pyetcd.http.reminders import Reminders
         # Two clients of one user share the connection.
         (["ann-1", "ann-2", "ann-1"], ["ann-2", "ann-1"]),
         (["bob-1", *(f"ann-{number}" for number in range(40))], ["bob-1", "ann-39"]),
-        ([f"{user}-1" for user in range(17)], [f"{user}-1" for user in range(1, 17)]),
+        ([f"{user}-1" for user in range(18)], [f"{user}-1" for user in range(2, 18)]),
     ],
 )
 def test_new_name_replaces_only_those_of_its_owner(added, called):

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 import time
+from functools import partial
 from itertools import pairwise
 from queue import SimpleQueue
 
@@ -56,6 +57,42 @@ def test_job_resigns_as_soon_as_its_function_has_returned(site, closes):
     assert site.within(0.2, lambda: second.running and stopping.done())
     second.do(second.job.stop())
     assert not site.within(1.5, lambda: first.running)
+
+
+def test_closing_the_client_stops_all_its_jobs_together(site):
+    worker, stopped = Worker(site), []
+
+    async def work(seconds, _):
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(seconds)
+            stopped.append(seconds)
+
+    async def run():
+        for seconds in (1, 2):
+            worker.client.run_as_leader(f"{seconds}", partial(work, seconds), ttl_seconds=TTL)
+        await asyncio.sleep(0.1)
+        await worker.client.close()
+        return [*stopped]
+
+    closing = worker.do(run())
+    assert site.within(2.5, closing.done)
+    assert (closing.result(), worker.running) == ([1, 2], [])
+
+
+def test_job_that_has_never_led_stops_at_the_end_of_its_block(site):
+    first, second = Worker(site), Worker(site)
+
+    async def leave():
+        async with second.job:
+            pass
+
+    leaving = second.do(leave())
+    assert site.within(0.2, leaving.done)
+    leaving.result()
+    first.do(first.job.stop())
+    assert not site.within(1.5, lambda: second.starts)
 
 
 def test_job_that_asyncio_cancels_at_exit_also_waits_for_its_function(site):
@@ -209,6 +246,13 @@ def test_job_keeps_its_client_alive(etcd):
         assert finalizer.alive
     assert turns.get(timeout=30).token
     finalizer.peek()[0].close()
+
+
+def test_blocking_job_resigns_at_the_end_of_its_block(etcd):
+    with Client(etcd.url) as client:
+        with client.run_as_leader(NAME, client.wait_lost):
+            wait_for(lambda: client.leader(NAME), 30, "the election")
+        wait_for(lambda: client.leader(NAME) is None, 30, "the resignation")
 
 
 def test_exit_in_the_function_does_not_break_the_client(etcd, caplog):

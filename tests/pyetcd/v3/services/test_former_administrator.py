@@ -99,3 +99,18 @@ def test_survivor_can_be_examined_and_saved_by_its_known_administrators(leads):
     changes._config = replace(changes._config, strict_reconfig_check=True)
     (addition,) = call_all(client, ["Cluster.MemberAdd"], "root").values()
     assert addition.ended == (UNAVAILABLE, "etcdserver: unhealthy cluster")
+
+
+def test_known_users_are_not_used_while_an_election_may_still_succeed():
+    cluster = secured(3).cluster
+    cluster.run(0.5)
+    client = Client(cluster, cluster.followers[0])
+    for member in {*cluster.running()} - {client.member}:
+        cluster.kill(member)
+    while client.member.process.core.leader:
+        cluster.run(0.05)
+    calls = call_all(client, LOCAL, "root")
+    cluster.run(0.1)
+    assert not any(outcomes(calls).values())
+    cluster.run(2.5)
+    assert outcomes(calls) == dict.fromkeys(LOCAL, "OK")

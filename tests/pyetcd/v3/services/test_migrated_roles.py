@@ -25,15 +25,16 @@ def migrate(auth: users.V3Auth, *kinds: Type) -> None:
 def test_grant_replaces_all_entries_and_revokes_only_if_one_would_allow_more():
     world = secured()
     auth = world.client.member.v3_state.auth
-    for first, second, granted in product(Type, repeat=3):
-        migrate(auth, first, second)
+    for first, granted, *others in (*product(Type, repeat=3), *product(Type, repeat=4)):
+        migrate(auth, first, *others)
         revision, permission = auth.revision, Permission(granted, b"a", b"b")
         assert world.as_root(AuthRoleGrantPermissionRequest("r", permission)).header
         access = auth.access_of("alice")
         assert access.writable.contain(b"a1") == (granted != Type.READ)
         assert access.readable.contain(b"a1") == (granted != Type.WRITE)
         assert OTHER in auth.roles["r"]
-        assert (auth.revision == revision + 1) == (granted in (second, Type.READWRITE))
+        needs_one_step = granted == Type.READWRITE or {*others} == {granted}
+        assert (auth.revision == revision + 1) == needs_one_step
 
 
 @pytest.mark.sources_only("replaces a method of V3Auth")

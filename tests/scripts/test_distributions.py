@@ -200,7 +200,7 @@ def test_uninstalling_a_distribution_leaves_the_other_one_working(
     tmp_path: Path, wheel_of: Wheels, name: str
 ) -> None:
     environment = Environment(tmp_path, wheel_of("pyetcd-server"))
-    environment.pip("install", wheel_of(name))
+    environment.install(wheel_of(name))
     environment.run("pyetcd", "--version")
     environment.pip("uninstall", "--yes", "pyetcd-server")
     environment.run("python", "-c", PROGRAMS[name])
@@ -221,7 +221,7 @@ def test_upgrade_from_release_1_6(tmp_path: Path, wheel_of: Wheels, name: str) -
 @pytest.mark.extended
 def test_alias_asks_to_upgrade_an_older_client(tmp_path: Path, wheel_of: Wheels, capfd) -> None:
     environment = release_1_6(tmp_path, "pyetcd-client")
-    environment.pip("install", wheel_of("etcd3"))
+    environment.install(wheel_of("etcd3"))
     with pytest.raises(subprocess.CalledProcessError):
         environment.run("python", "-c", PROGRAMS["etcd3"])
     assert "upgrade pyetcd-server or pyetcd-client" in capfd.readouterr().err

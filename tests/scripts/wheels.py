@@ -54,6 +54,9 @@ class Environment:
         self._directory = directory
         (self._packages,) = directory.glob("lib/python*/site-packages")
         self._linked: set[str] = set()
+        self.install(wheel, only_dependencies=only_dependencies)
+
+    def install(self, wheel: Path, *, only_dependencies: bool = False) -> None:
         with zipfile.ZipFile(wheel) as archive:
             (info,) = (path for path in zipfile.Path(archive).iterdir() if "dist-info" in path.name)
             self._link(PathDistribution(info).requires or ())

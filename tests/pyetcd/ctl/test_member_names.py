@@ -61,3 +61,12 @@ def test_member_is_removed_by_name(api_version, capsys):
         assert member_id in capsys.readouterr().out
         assert run([*command, "list"]) == 0
         assert member_id not in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_member_is_updated_by_name(api_version):
+    url = "http://127.0.0.1:1"
+    with Server("--name=node1") as etcd:
+        argument = url if api_version == "2" else f"--peer-urls={url}"
+        assert run(["--endpoints", etcd.url, "member", "update", "node1", argument]) == 0
+        assert [member.peer_urls for member in etcd.client.member_list()] == [(url,)]

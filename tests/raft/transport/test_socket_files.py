@@ -5,10 +5,10 @@ import os
 from pathlib import Path
 
 import pytest
-import uvloop
 
 from raft.transport.addresses import bind_unix, close_ports
 from raft.transport.network import Tcp
+from tests.support.event_loops import server_loop
 
 
 @pytest.fixture
@@ -17,8 +17,8 @@ def path(tmp_path, monkeypatch) -> Path:
     return tmp_path / "socket"
 
 
-@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
-def test_file_is_removed_when_the_server_closes(path, monkeypatch, run):
+@pytest.mark.parametrize("create_loop", [None, server_loop], ids=["asyncio", "uvloop"])
+def test_file_is_removed_when_the_server_closes(path, monkeypatch, create_loop):
     async def serve() -> None:
         bound = Tcp().bind("./socket", 0)
         monkeypatch.chdir(path.parent.parent)
@@ -28,7 +28,8 @@ def test_file_is_removed_when_the_server_closes(path, monkeypatch, run):
         await close_ports([server])
         assert not path.exists()
 
-    run(serve())
+    with asyncio.Runner(loop_factory=create_loop) as runner:
+        runner.run(serve())
 
 
 def test_file_of_a_successor_or_of_the_parent_process_is_kept(path, monkeypatch):

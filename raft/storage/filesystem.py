@@ -47,6 +47,15 @@ class UnsuitableFileSystem(OSError):
     """The file system lacks an operation that the storage needs. The message includes advice."""
 
 
+class _Forbidden(UnsuitableFileSystem, PermissionError):
+    """A sandbox forbids the operation. Callers expect EPERM to be a PermissionError."""
+
+
+def _unsuitable(error: OSError, reason: str, path: Path) -> UnsuitableFileSystem:
+    kind = _Forbidden if isinstance(error, PermissionError) else UnsuitableFileSystem
+    return kind(error.errno, reason, str(path))
+
+
 def is_full(error: OSError) -> bool:
     """Return whether an error was caused by a full disk or an exhausted quota."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
@@ -242,7 +251,7 @@ class DiskFiles:
             if error.errno not in _UNSUPPORTED:
                 raise
             reason = "this file system cannot flush directories; use another one"
-            raise UnsuitableFileSystem(error.errno, reason, str(path)) from error
+            raise _unsuitable(error, reason, path) from error
         finally:
             os.close(descriptor)
 
@@ -340,6 +349,6 @@ def _open_locked(path: Path, flags: int) -> int:
         os.close(descriptor)
         if error.errno in (errno.ENOLCK, *_UNSUPPORTED):
             reason = "this file system or sandbox has no locks (flock); use another one"
-            raise UnsuitableFileSystem(error.errno, reason, str(path)) from error
+            raise _unsuitable(error, reason, path) from error
         raise
     return descriptor

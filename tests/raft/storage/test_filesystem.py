@@ -123,6 +123,19 @@ def test_file_system_without_locks_is_refused(
         DiskFiles().create(tmp_path / "a")
 
 
+@pytest.mark.parametrize("code", [errno.EPERM, errno.EINVAL])
+@pytest.mark.parametrize(("operation", "name"), [("lock", "a"), ("flush_directory", "")])
+def test_only_a_forbidden_operation_is_a_permission_error(
+    tmp_path, monkeypatch, code, operation, name
+):
+    for function in ("fcntl.flock", "fcntl.fcntl", "os.fsync"):
+        monkeypatch.setattr(function, refuse(code))
+    with pytest.raises(UnsuitableFileSystem) as raised:
+        getattr(DiskFiles(), operation)(tmp_path / name)
+    assert raised.value.errno == code
+    assert isinstance(raised.value, PermissionError) == (code == errno.EPERM)
+
+
 def test_unlistable_directory_is_not_treated_as_empty(tmp_path: Path) -> None:
     files = DiskFiles()
     assert files.list_directory(tmp_path / "missing") == []

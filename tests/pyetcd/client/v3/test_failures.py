@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -72,17 +73,22 @@ async def test_lease_works_although_its_grant_and_revoke_responses_are_lost(
 @pytest.mark.slow
 async def test_watch_continues_after_last_complete_message(any_relay: Relay, length: int) -> None:
     async with any_relay.client() as client, client.watch("a") as events:
+        acknowledged = set()
         for number in range(10):
             if number == 5:
                 any_relay.lose_answer(after_bytes=length)
-            try:
+            with suppress(Unavailable):
                 await client.put("a", str(number))
-            except Unavailable:
-                pass
-        # A late event can break the connection before that put has passed a proxy.
-        count = (await client.get("a")).version
-        values = [int((await anext(events)).kv.value) for _ in range(count)]
-        assert values in ([*range(10)], [*range(5), *range(6, 10)])
+                acknowledged.add(number)
+        # An event can break the connection before a put has passed a proxy, so only the server
+        # knows whether it was applied.
+        history = [await client.get("a")]
+        while history[0].version > 1:
+            history.insert(0, await client.get("a", revision=history[0].mod_revision - 1))
+        assert [(await anext(events)).kv for _ in history] == history
+        values = [int(kv.value) for kv in history]
+        assert len(set(values)) == len(values) >= 9
+        assert acknowledged <= set(values)
 
 
 @pytest.mark.slow

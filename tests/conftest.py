@@ -14,12 +14,16 @@ from hypothesis import HealthCheck, settings
 
 from pyetcd.base.system.logs import PACKAGES
 from pyetcd.base.system.side_thread import SAVING_THREAD
-from pyetcd.testing import Server
 from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.processes import OTHER_SERVER
 
-pytest_plugins = ["pyetcd.pytest_plugin", "pytester", "tests.support.prerequisites"]
+pytest_plugins = [
+    "pyetcd.pytest_plugin",
+    "pytester",
+    "tests.support.module_server",
+    "tests.support.prerequisites",
+]
 pytest.register_assert_rewrite("scripts.harness.greedy_clients")
 
 # By default, a property test fails if one example takes 200 ms, which happens on a busy machine.
@@ -93,16 +97,6 @@ def finished_saves() -> Iterator[None]:
     for thread in threading.enumerate():
         if thread.name == SAVING_THREAD and thread.is_alive():
             thread.join(10)  # One that cannot write its file retries until it is stopped.
-
-
-@pytest.fixture(scope="module")
-def etcd_server() -> Iterator[Server]:
-    """Give each module its own server behind `etcd`, instead of one for the whole session.
-
-    The server runs in a thread, so tests in later modules would break it when they patch a class.
-    """
-    with Server() as server:
-        yield server
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.client.forks import Origin, PerProcess
+from pyetcd.client.forks import Origin, PerProcess, generation
 from pyetcd.testing import Server
 
 PROGRAMS = Path(__file__).with_name("forking.py")
@@ -46,6 +46,9 @@ def test_either_sign_of_a_fork_separates_the_child_from_its_parent(monkeypatch, 
     """A C program forks without Python's handlers, and a process ID can be reused."""
     origin, values = Origin(), PerProcess(object)
     parents = values.get()
+    # Hide the change from background loops, which would otherwise stop for good.
+    real = generation()
+    monkeypatch.setattr("pyetcd.client.forks.generation", lambda: real)
     with monkeypatch.context() as child:
         child.setattr(sign, (lambda: -1) if sign == "os.getpid" else -1)
         with pytest.raises(RuntimeError, match="was forked"):

@@ -527,7 +527,7 @@ async def test_forked_child_neither_holds_nor_releases_its_parents_lock(
         waiter = asyncio.create_task(Lock(client, "l").acquire())
         await asyncio.sleep(1)
         keys, parents_event = [*cluster.nodes], lock.lost
-        monkeypatch.setattr("pyetcd.client.forks._generation", -1)
+        monkeypatch.setattr("pyetcd.client.forks._this_process", lambda: (-1, -1))
         if first_use != "held":
             with suppress(TimeoutError):
                 await asyncio.wait_for(getattr(lock, first_use)(), 1)

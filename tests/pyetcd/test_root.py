@@ -177,3 +177,11 @@ def test_signed_token_from_before_a_password_change_cannot_set_the_log_level(
     assert status(token) == 400
     set_v3_password(member, "old", "new")
     assert (status(token), status(log_in(member, "new"))) == (401, 400)
+
+
+def test_v2_password_can_be_changed_while_that_api_is_disabled(etcd_factory, tmp_path) -> None:
+    """It still opens the routes for members and snapshots."""
+    (tmp_path / "password").write_text("old")
+    flag = f"--initial-root-password-file={tmp_path / 'password'}"
+    member = etcd_factory(flag, "--bcrypt-cost=4", "--enable-v2=false")
+    set_v2_password(member, "root:old", "own")

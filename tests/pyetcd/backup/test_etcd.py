@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 from crc32c import crc32c
 
-from pyetcd.backup.etcd.files import read_data_dir, read_etcd_member
+from pyetcd.backup.etcd.files import read_data_dir, read_etcd_member, read_snapshot_file
+from pyetcd.base.scheduler import finish
 from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.protocol.messages.auth_service import (
     AuthDisableRequest,
@@ -45,7 +46,10 @@ from pyetcd.protocol.messages.storage import (
     RequestHeader,
     V2Request,
 )
+from pyetcd.server.cluster.membership import Membership
 from pyetcd.v2.state import V2State
+from pyetcd.v3.machine.database import DatabaseFile
+from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.store import Store
 from tests.pyetcd.backup.etcd_files import (
     ENTRY,
@@ -188,7 +192,8 @@ def test_logged_transaction_can_read_a_revision_that_the_restore_discards(tmp_pa
     write_database(tmp_path, store, raft_index=1)
     read = RequestOp(request_range=RangeRequest(b"a", revision=2))
     txn = TxnRequest(success=[read, RequestOp(request_put=PutRequest(b"b"))])
-    write_log(tmp_path, entries(b"", LoggedRequest(txn=txn.encode())))
+    earlier = LoggedRequest(put=PutRequest(b"c").encode())
+    write_log(tmp_path, entries(b"", earlier, LoggedRequest(txn=txn.encode())))
     _, _, v3 = read_data_dir(tmp_path, keeps_history=False)
     assert v3.store.range(RangeRequest(b"b")).kvs
 
@@ -500,3 +505,25 @@ def test_members_are_those_of_the_snapshot_and_the_log(
         tmp_path, [(ENTRY, LogEntry(1, 3, 2, MemberChange(kind, member).encode()).encode())]
     )
     assert read_etcd_member(snapshot.parent, log.parent)[1] == ids
+
+
+@pytest.mark.parametrize(("applied", "saved"), [(0, 2), (2, 0)])
+def test_log_is_read_from_where_the_older_of_database_and_snapshot_ends(tmp_path, applied, saved):
+    write_database(tmp_path, Store(), applied)
+    write_v2_snapshot(tmp_path, saved, 1, _1=node())
+    records = entries(put("/1/a", "1"), LoggedRequest(put=PutRequest(b"a").encode()))
+    checksum = crc32c(b"".join(data for _, data in records))
+    second = write_log(tmp_path, records).with_name(f"{1:016x}-{3:016x}.wal")
+    second.write_bytes(log_file(entries(b"", first=3), checksum))
+    _, v2, v3 = read_data_dir(tmp_path)
+    assert ("/a" in values(v2), v3.store.key_count == 1) == (not saved, not applied)
+
+
+def test_lease_in_a_snapshot_of_pyetcd_keeps_its_remaining_time(tmp_path: Path) -> None:
+    store, v2 = Store(), (V2State().capture(), V2State().capture())
+    store.grant_lease(7, 60, now=TIME)
+    file = DatabaseFile(store.freeze(), V3Auth(), Membership(1), 1, 1, TIME + 45 * SECOND, v2)
+    finish(file.prepare())
+    (tmp_path / "db").write_bytes(b"".join(file.chunks()))
+    last, _, v3 = read_snapshot_file(tmp_path / "db", skip_hash_check=True)
+    assert v3.store.next_expiration() == last.time + 15 * SECOND

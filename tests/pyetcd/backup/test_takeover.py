@@ -41,6 +41,7 @@ from tests.pyetcd.backup.etcd_files import (
     write_log,
     write_v2_snapshot,
 )
+from tests.pyetcd.member_world import World, in_loop
 from tests.support.platforms import needs_linux
 
 MEMORY = plan_for(1 << 32)
@@ -464,3 +465,21 @@ def test_member_that_was_removed_again_has_still_advanced_the_v2_index(tmp_path:
     write_database(config.data_dir, Store(), 3, cluster)
     # etcd writes one key for an addition, and two for a removal.
     assert read_data_dir(config.data_dir)[1].store.index == 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_mounted", [False, True])
+@in_loop
+async def test_member_finishes_a_committed_takeover_without_the_flag(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_mounted: bool
+) -> None:
+    config, world = etcd_member(tmp_path), World(tmp_path)
+    monkeypatch.setattr("os.path.ismount", lambda path: is_mounted and path == config.member_dir)
+    flag = f"--data-dir={config.data_dir}"
+    with monkeypatch.context() as patch:
+        patch.setattr(takeover._Takeover, "_finish", Mock(side_effect=Killed))
+        with pytest.raises(Killed):
+            await world.start(0, flag, "--take-over-data-dir")
+    member = await world.start(0, flag)
+    await member.stop()
+    assert_converted(config)

@@ -270,3 +270,43 @@ def test_gap_lasts_while_its_ca_is_trusted_and_a_certificate_may_be_valid(tmp_pa
         copy.write(tmp_path / LEDGER, "\n".join(lines).encode())
         with copy.command() as ledger:
             assert bool(ledger.gap(trusted)) == (ca is CAS[0] and 728 in ages)
+
+
+def imitate_git(monkeypatch: pytest.MonkeyPatch, *commits: dict[str, str]) -> None:
+    """Give the folder a history of commits, each with the content of its files."""
+
+    def versions(path: Path, numbers: list[int]) -> dict[int, bytes]:
+        found = (number for number in numbers if path.name in commits[number])
+        return {number: commits[number][path.name].encode() for number in found}
+
+    monkeypatch.setattr("pyetcd.deployment.git.commits", lambda *_: range(len(commits)))
+    monkeypatch.setattr("pyetcd.deployment.git.merges", lambda _: [])
+    monkeypatch.setattr("pyetcd.deployment.git.versions", versions)
+
+
+def test_revocations_that_only_reverted_commits_have_still_apply(tmp_path, monkeypatch) -> None:
+    state = {STATE: json.dumps(asdict(State("cluster")))}
+    lines = [json.dumps({"revoked": holder, "at": "2026-01-01T00:00:00Z"}) for holder in HOLDERS]
+    copy = Copy(tmp_path)
+    with copy.command() as ledger:
+        for holder, ca in zip(HOLDERS, CAS, strict=True):
+            ledger.add(holder, FILES[0], ca.certificate)
+    imitate_git(monkeypatch, state, *(state | {LEDGER: f"damaged\n{line}"} for line in lines))
+    with copy.command() as ledger:
+        assert ledger.locked_out() == {*HOLDERS}
+
+
+@pytest.mark.parametrize("known", HOLDERS)
+def test_discarded_certificate_is_spared_only_if_it_followed_its_holders_revocation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, known: str
+) -> None:
+    """Release 1.6 has no ledger, so only the state in its commit shows what it knew."""
+    time = "2026-01-01T00:00:00+00:00"
+    new, old = Record(HOLDERS[0], FILES[0], "2", "", ""), Record(known, FILES[0], "1", "", "", time)
+    imitate_git(monkeypatch, {STATE: json.dumps(asdict(State("cluster", certificates=[new, old])))})
+    copy = Copy(tmp_path)
+    lines = [json.dumps({"revoked": holder, "at": time}) for holder in HOLDERS]
+    copy.write(tmp_path / LEDGER, "\n".join(lines).encode())
+    with copy.command() as ledger:
+        is_valid = {record: not record.revoked_at for record in ledger.records}
+    assert is_valid == {old: False, new: known == new.holder}

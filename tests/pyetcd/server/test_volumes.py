@@ -65,16 +65,17 @@ def test_unused_volume_causes_a_warning(root, monkeypatch):
     assert start_with_defaults(root).endswith(f"ETCD_DATA_DIR={root}/bitnami/etcd/data")
 
 
-def test_private_directory_is_assumed_to_have_data(root, monkeypatch):
+@pytest.mark.parametrize("unreadable", ["private", "member"])
+def test_private_directory_is_assumed_to_have_data(root, monkeypatch, unreadable):
     def listdir(path, original=os.listdir):
-        if Path(path).name in ("lost+found", "private"):
+        if Path(path).name in ("lost+found", unreadable):
             raise PermissionError  # A file mode would not stop root.
         return original(path)
 
     monkeypatch.setattr(os, "listdir", listdir)
     (root / "etcd-data" / "lost+found").mkdir()
     assert start_with_defaults(root) == ""
-    (root / "etcd-data" / "private").mkdir()
+    (root / "etcd-data" / "private" / "member").mkdir(parents=True)
     with pytest.raises(BootstrapError, match="private, which this user cannot read"):
         start_with_defaults(root)
 
@@ -85,6 +86,7 @@ def test_private_directory_is_assumed_to_have_data(root, monkeypatch):
         ([], "", "var/lib/etcd"),
         (["data/a"], "", ""),
         ([], "data", ""),
+        ([], "data/a", ""),
         (["data/a", "var/lib/etcd/data/a"], "data", "var/lib/etcd"),
     ],
 )
@@ -94,3 +96,21 @@ def test_relative_path_still_finds_a_volume_of_1_7(root, monkeypatch, places, mo
         with_data(root / place)
     volumes.keep_former_working_directory(Path("data/a"))
     assert Path.cwd() == root / expected
+
+
+def test_working_directory_changes_only_for_a_relative_path_in_the_image(root, monkeypatch):
+    home = Path.cwd()
+    monkeypatch.setattr("os.path.ismount", lambda path: path == root / "data")
+    volumes.keep_former_working_directory(root / "data" / "a")
+    assert Path.cwd() == home
+    (root / volumes.IMAGE_DATA_DIR).rmdir()
+    volumes.keep_former_working_directory(Path("data/a"))
+    assert Path.cwd() == home
+
+
+def test_takeover_on_a_machine_finds_data_in_the_parent_and_working_directories(root, monkeypatch):
+    data = with_data(root / "home" / "default.etcd")
+    for working, data_dir in ((root, data / "member"), (data.parent, Path("other.etcd"))):
+        monkeypatch.chdir(working)
+        with pytest.raises(BootstrapError, match=f"set ETCD_DATA_DIR={data} "):
+            volumes.require_no_data_elsewhere(data_dir)

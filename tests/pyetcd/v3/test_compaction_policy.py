@@ -371,3 +371,15 @@ async def test_failed_compaction_of_old_history_is_repeated():
     first = await server.check()
     server.finish(is_applied=False)
     assert await server.check() == first != []
+
+
+@virtual
+async def test_compaction_resumes_after_a_search_that_found_nothing_to_drop():
+    server = Server(BOUND)
+    server.write([PutRequest(b"k", bytes(50_000)), PutRequest(b"l"), PutRequest(b"m"), Compact(4)])
+    server.write([DeleteRangeRequest(b"k")], pause_seconds=1)
+    await server.update()
+    server.seconds += YEAR
+    assert await server.check() == []
+    server.write(OVERWRITE * 50, pause_seconds=1)
+    assert await history_after(server, YEAR) == 31_000

@@ -224,3 +224,19 @@ def test_time_stands_still_while_too_few_voters_have_space(
     assert run(50, responsive) == seconds * SECOND
     run(1, (2, 3))
     assert run(10, (2, 3)) == SECOND
+
+
+def test_pause_is_measured_in_a_log_whose_earlier_terms_are_compacted() -> None:
+    server = make_server(1, election_pause_seconds=1)
+    server.receive(
+        2, Append(1, 1, 9, [Entry(index, 2, NORMAL, b"x") for index in range(2, 10)]), term=2
+    )
+    server.compact(server.save_snapshot().index)
+    entries = [Entry(10, 3, NORMAL, b"x", SECOND), Entry(11, 3, NORMAL, b"y", 12 * SECOND // 10)]
+    server.receive(2, Append(9, 2, 11, entries), term=3)
+    server.do(lambda core: core.campaign())
+    for response in (PreVoteResponse(True), VoteResponse(True), AppendResponse(12)):
+        server.receive(3, response, term=4)
+    for is_paused in (True, True, False):
+        assert server.core.is_in_election_pause() == is_paused
+        server.tick()

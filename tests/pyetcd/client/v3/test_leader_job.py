@@ -279,3 +279,13 @@ async def test_wrong_arguments_are_reported_to_the_caller(etcd):
                 client.run_as_leader(NAME, right, ttl_seconds=0)
     with pytest.raises(Closed):
         asynchronous.run_as_leader(NAME, work)
+
+
+def test_job_whose_function_has_failed_before_still_waits_for_it_to_stop(site):
+    first = Worker(site, stop_seconds=1, error=ValueError())
+    first.error = None
+    site.run(TTL + 1)
+    second = Worker(site)
+    first.do(first.job.stop())
+    assert not site.within(0.9, lambda: second.running)
+    assert site.within(0.2, lambda: second.running)

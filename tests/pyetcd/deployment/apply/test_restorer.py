@@ -202,3 +202,10 @@ def test_only_the_backups_are_shared(tmp_path: Path) -> None:
         for request in (["read", name, ["", 0, 9]], ["read", "", [name, 0, 9]], ["stat", name]):
             response = share.respond(str(tmp_path / "backups"), json.dumps(request).encode())
             assert json.loads(zlib.decompress(response))[0][0] == "EACCES"
+
+
+def test_listing_has_exactly_the_files_after_the_given_name(tmp_path: Path) -> None:
+    for name in "abc":
+        (tmp_path / name).write_text(name)
+    response = share.respond(str(tmp_path), json.dumps(["list", "", "b"]).encode())
+    assert json.loads(zlib.decompress(response)) == [None, [{"c": 1}, []]]

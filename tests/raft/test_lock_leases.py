@@ -31,7 +31,7 @@ def set_wall_clock(monkeypatch: pytest.MonkeyPatch, readings) -> None:
     monkeypatch.setattr("raft.objects.lock.time", clock)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("owner_leads", [False, True])
 @pytest.mark.parametrize("fault", ["partition", "renewals hang", "renewals fail"])
 @virtual

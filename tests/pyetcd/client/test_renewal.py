@@ -81,7 +81,7 @@ async def test_lease_survives_if_any_member_works_for_one_second(monkeypatch, co
             members.tasks[0].cancel()
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("hangs", [True, False])
 @pytest.mark.parametrize("period", [TTL / 2, TTL - 1, TTL])
 @virtual

@@ -122,7 +122,7 @@ def system(tmp_path, monkeypatch):
     system_context.cache_clear()
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("way", WAYS)
 def test_request_reaches_only_a_server_with_the_right_issuer_and_name(way, system, tmp_path):
     own = Authority(tmp_path)

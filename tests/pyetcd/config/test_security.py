@@ -61,7 +61,7 @@ def unless_rejected(flags: list[str]):
         return None
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("port", "listener"), [("client", "client"), ("client", "metrics"), ("peer", "peer")]
 )

@@ -75,7 +75,7 @@ def check_sent_once(ctl, line, write):
     assert (bool(code), [request.repeatable for request in lost]) == (True, [False]), line
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize(("line", "write"), V3)
 def test_v3_write_is_sent_once(etcd, ctl, line, write):
     ctl("user add root --no-password")

@@ -66,7 +66,7 @@ def check_folders() -> None:
     assert [path for path in files if path.stat().st_mode & 0o077] == []
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("command", [*COMMANDS, "revoke admin", "revoke app", "client node1"])
 def test_every_command_leaves_each_holder_exactly_its_own_secrets(command: str) -> None:
     create()

@@ -107,7 +107,7 @@ def folder(tmp_path: Path, seed: int) -> Folder:
     return Folder(tmp_path, seed)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 def test_interrupted_change_is_completed_or_leaves_no_trace(folder: Folder) -> None:
     for steps in count():
         folder.reset(folder.old)

@@ -94,7 +94,7 @@ async def stop(site: Site) -> None:
         await machine.kill()
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("state", [NEW, AUTO])
 @pytest.mark.parametrize(
     "passwords", [["a"], ["a", "b", "c"], ["", "a", "a"], ["a", "", "a"], ["a", "a", ""]]

@@ -170,7 +170,7 @@ def happen(event, member, clients=()):
                 client.has_left = True
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("first", EVENTS)
 @virtual
 async def test_write_is_retried_exactly_if_no_earlier_attempt_can_be_applied(first):

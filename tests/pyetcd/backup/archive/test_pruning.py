@@ -32,7 +32,7 @@ def stored(history: History, files) -> Storage:
     return storage
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("recent", range(1, 4))
 @pytest.mark.parametrize("days", [0, 3])
 def test_prune_keeps_exactly_the_entries_after_the_oldest_recent_backup(recent, days):

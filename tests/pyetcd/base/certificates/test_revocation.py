@@ -203,7 +203,7 @@ PARTIAL = {name: {"extension": extension} for name, extension in SCOPES.items()}
 }
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("seed", range(len(PARTIAL)))
 def test_only_a_newer_complete_list_of_the_same_scope_lifts_a_revocation(
     port: Port, seed: int

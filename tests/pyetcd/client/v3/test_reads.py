@@ -67,7 +67,7 @@ def test_leader_is_the_oldest_of_many_candidates(any_client: Client) -> None:
     assert any_client.leader("election").value == b"d"  # type: ignore[union-attr]
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("page_size", [1, 2, 5, 6])
 def test_scan_sees_one_revision(any_client: Client, page_size: int) -> None:
     names = ["a/", "a/\0", "a/b", "a/\udcff", "a/\udcff\udcff"]

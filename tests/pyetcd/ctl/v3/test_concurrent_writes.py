@@ -15,7 +15,7 @@ from pyetcd.ctl.v3.merge import MARKS
 from tests.pyetcd.other_writes import NEW, OLD, SEQUENCES, write_all
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("key", [f"/{folder}/{name}" for folder in "ab" for name in "123"])
 def test_move_fails_if_a_source_or_a_target_has_changed(etcd, monkeypatch, key):
     client, apply = etcd.client, copies.apply
@@ -62,7 +62,7 @@ def run_with_write(etcd, line, position, key, value):
     return status if next(positions) > position else None
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize(
     ("command", "key"),
     [

@@ -419,7 +419,7 @@ def test_the_members_of_a_cluster_without_a_quorum_start_together(lab: Lab) -> N
     assert restarted(recovers(lab)) == ["node2", "node3", "node4", "node1", "node4"]
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("running", [1, 2, 3])
 @pytest.mark.parametrize("silent", [1, 2, 3])
 def test_a_joint_start_waits_for_every_changed_member_even_if_it_was_running(

@@ -82,7 +82,7 @@ def check_expirations(client: Client, nodes: dict, query: str) -> None:
         assert client.server.state.next_expiration() == following, (query, time)
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("method", OPTIONS)
 @pytest.mark.parametrize("kind", NODES)
 def test_write_takes_effect_only_if_all_its_conditions_hold_and_lasts_for_its_ttl(kind, method):

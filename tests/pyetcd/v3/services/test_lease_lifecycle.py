@@ -79,7 +79,7 @@ def check(client: Client, scenarios: dict[tuple[str, ...], Scenario]) -> None:
         assert (status.TTL >= 0) == (scenario.seconds_left > 0), events
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("first", EVENTS)
 def test_keys_expire_with_their_latest_lease_and_never_with_an_earlier_one(first):
     cluster = SimulatedCluster(1)

@@ -262,7 +262,7 @@ LEASE_EVENTS = [
 ]
 
 
-@pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("first", LEASE_EVENTS)
 def test_key_is_deleted_only_with_its_current_lease_after_any_three_events(first):
     leases = {b"a": -1, b"b": -1, b"c": 1}

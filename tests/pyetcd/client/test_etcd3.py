@@ -410,8 +410,13 @@ def test_timeout_can_be_changed_between_calls(etcd: Server) -> None:
         client.timeout = 0.2
         with pytest.raises(exceptions.ConnectionTimeoutError):
             client.get("k")
+        assert client._client._client._endpoints.timeout_seconds == 0.2  # New watches use this.
+        client.timeout = -1
+        with pytest.raises(ValueError, match="must not be negative"):
+            client.get("k")
         client.timeout = None
         healing = threading.Timer(0.8, link.heal)
         healing.start()
         assert client.get("k")[0] == b"v"
         healing.join()
+        assert client._client._client._endpoints.timeout_seconds == 0

@@ -3,7 +3,7 @@
 import pytest
 
 from pyetcd.client import AsyncClient, ClientError, Refused, Unavailable, v2
-from pyetcd.client.errors import NotEtcd
+from pyetcd.client.errors import NotEtcd, Symptom
 from pyetcd.testing import Server
 from tests.pyetcd.client.v2.fake_member import FakeMember
 
@@ -20,6 +20,7 @@ PAGE = b"<html>\r\n<head><title>Error</title></head>\r\n</html>"
         (499, PAGE, (Refused, NotEtcd), "^HTTP 499: a proxy"),
         (403, b"RBAC: access denied\r\n", (Refused,), r"^RBAC: access denied \(HTTP 403\)$"),
         (404, PAGE, (NotEtcd,), r"cluster endpoint. \(HTTP 404 Not Found\)$"),
+        (404, b"not found\n", (NotEtcd,), r"\(HTTP 404 Not Found\)$"),
         (502, PAGE, (Unavailable,), r"server error \[502\]"),
         (504, b"", (Unavailable,), r"server error \[504\]"),
         (503, PAGE, (Unavailable,), r"server error \[503\]"),
@@ -86,3 +87,12 @@ async def test_errors_of_etcd_behind_a_path_are_unchanged() -> None:
         proxy.tell({"code": 5, "message": "etcdserver: requested lease not found"}, status=404)
         with pytest.raises(Refused, match=r"^etcdserver: requested lease not found$"):
             await client.put("k", "v", lease=7)
+
+
+@pytest.mark.asyncio
+async def test_refused_connection_is_recognized_behind_a_proxy() -> None:
+    async with FakeMember() as proxy, v2.Client(proxy.url) as client:
+        proxy.tell(b"connect: connection refused", status=502)
+        with pytest.raises(Unavailable) as caught:
+            await client.set("/k", "v")
+    assert [attempt.symptom for attempt in caught.value.attempts] == [Symptom.REFUSED]

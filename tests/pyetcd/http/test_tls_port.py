@@ -6,6 +6,7 @@ import ssl
 from collections import Counter
 from contextlib import ExitStack, suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -77,3 +78,17 @@ def test_simultaneous_handshakes_are_spread_over_loop_iterations(
 
     run(scenario())
     assert max(handshakes.values()) <= 8
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio
+async def test_port_pauses_after_it_has_failed_to_accept(context, monkeypatch) -> None:
+    monkeypatch.setattr("pyetcd.http.tls_port._RETRY_SECONDS", 1000)
+    network = PeerNetwork(Certificates(TlsFiles()))
+    bound = network.bind("127.0.0.1", 0)
+    server = await network.serve(bound, asyncio.Protocol, tls=context, handshake_seconds=5)
+    server._bound = failing = Mock(wraps=bound, accept=Mock(side_effect=OSError("too many files")))
+    with socket.create_connection(bound.getsockname()):
+        await until(lambda: failing.accept.called)
+        await close_ports([server])
+    assert failing.accept.call_count == 1

@@ -33,6 +33,7 @@ async def test_estimate_counts_from_the_last_entry_and_never_passes_the_bound():
         latest = min(idle, IDLE_SECONDS) if bound is None else max(bound, 0)
         found = [(time - NOW) / SECOND for time in (clock.now(), clock.latest())]
         assert found == pytest.approx([min(idle, IDLE_SECONDS, latest), latest], abs=0.01)
+        assert (clock.elsewhere() - NOW) / SECOND == pytest.approx(max(idle, latest), abs=0.01)
 
 
 @pytest.mark.sampled

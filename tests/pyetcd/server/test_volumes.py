@@ -114,3 +114,13 @@ def test_takeover_on_a_machine_finds_data_in_the_parent_and_working_directories(
         monkeypatch.chdir(working)
         with pytest.raises(BootstrapError, match=f"set ETCD_DATA_DIR={data} "):
             volumes.require_no_data_elsewhere(data_dir)
+
+
+def test_takeover_searches_three_visible_levels_below_its_own_directory(root):
+    own = with_data(root / "chosen")
+    with_data(own / ".snapshot")
+    with_data(own / "a/b/c/d")
+    volumes.require_no_data_elsewhere(own)
+    data = with_data(own / "a/b/c")
+    with pytest.raises(BootstrapError, match=f"set ETCD_DATA_DIR={data} "):
+        volumes.require_no_data_elsewhere(own)

@@ -125,3 +125,17 @@ async def test_follower_gets_its_share_of_a_busy_lock() -> None:
         leader, follower = await roles(cluster)
         await asyncio.gather(*map(contend, [leader, leader, follower]))
     assert turns[follower] >= 10
+
+
+@virtual
+async def test_wait_for_a_lock_lasts_until_its_timeout_or_the_expiry_of_the_lease() -> None:
+    async with Cluster(Objects, 1) as cluster:
+        server = await cluster.leader()
+        await asyncio.sleep(3)
+        abandoned, lock = Lock(server, "job", 3), Lock(server, "job")
+        await abandoned.acquire()
+        abandoned._renewing.cancel()
+        with pytest.raises(raft.TimedOut, match="another owner"):
+            await asyncio.wait_for(lock.acquire(timeout=1), 1.1)
+        await asyncio.wait_for(lock.acquire(), 2.3)
+        await lock.release()

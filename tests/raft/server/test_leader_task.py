@@ -92,3 +92,28 @@ async def test_call_that_is_cancelled_from_within_is_repeated() -> None:
         (await cluster.leader()).run_as_leader(cancel_itself)
         await asyncio.sleep(2.5)
     assert len(calls) == 3
+
+
+@virtual
+async def test_server_stops_even_if_its_task_does_not() -> None:
+    async def linger() -> None:
+        with suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        await asyncio.sleep(100)
+
+    async with Cluster(Counter, 1) as cluster:
+        task = (await cluster.leader()).run_as_leader(linger)
+        await asyncio.sleep(0.5)
+        await (await cluster.leader()).stop()
+        assert not task.done()
+        await cluster.stop(1)
+        await task
+
+
+@pytest.mark.asyncio
+async def test_thread_blocks_neither_an_early_stop_nor_its_own_nor_the_exit(caplog) -> None:
+    thread = LeaderThread(lambda _: thread._join(30))
+    thread._join(30)
+    await thread._call()
+    assert thread._thread.daemon
+    assert "has failed" not in caplog.text

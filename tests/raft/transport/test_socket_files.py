@@ -2,7 +2,9 @@
 
 import asyncio
 import os
+import socket
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -39,3 +41,20 @@ def test_file_of_a_successor_or_of_the_parent_process_is_kept(path, monkeypatch)
         child.setattr(os, "getpid", lambda: 0)
         successor.close()
     assert path.exists()
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("iterations", range(3))
+async def test_closing_abandons_no_accepted_connection(path, iterations):
+    factory = Mock(return_value=Mock(asyncio.Protocol))
+    made = factory.return_value.connection_made
+    made.side_effect = lambda transport: transport.abort()
+    server = await Tcp().serve(bind_unix("./socket"), factory, tls=None, handshake_seconds=1)
+    with socket.socket(socket.AF_UNIX) as client:
+        client.connect("./socket")
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        await close_ports([server])
+        for _ in range(5):
+            await asyncio.sleep(0)
+    assert made.call_count == factory.call_count

@@ -105,3 +105,20 @@ def test_verification_like_gos_keeps_the_check_for_revocations():
     context.verify_flags = ssl.VERIFY_X509_STRICT | ssl.VERIFY_CRL_CHECK_LEAF
     verify_as_go_does(context)
     assert context.verify_flags == ssl.VERIFY_X509_PARTIAL_CHAIN | ssl.VERIFY_CRL_CHECK_LEAF
+
+
+@pytest.mark.slow
+def test_system_needs_no_ca_file(tmp_path, monkeypatch):
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "missing"))
+    authority = Authority(tmp_path)
+    context = client_context(authority.path)
+    assert trusts(context, authority)
+    assert context.newest() is context
+
+
+@pytest.mark.slow
+def test_change_of_only_the_key_file_causes_a_renewal(tmp_path):
+    context, (certificate, key) = RenewingContext(), Authority(tmp_path).issue("client")
+    context.load_cert_chain(certificate, key)
+    install(key, Path(key).read_bytes())
+    assert context.newest() is not context

@@ -10,6 +10,7 @@ import threading
 import time
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -176,3 +177,24 @@ def test_rotated_file_is_deleted_only_once_its_compressed_copy_is_durable(
         file.write(["a" * (1 << 20)])
     assert [old.read_text() for old in tmp_path.glob("a-*.log")] == ["old"] * bool(failing)
     assert {old.stat().st_mode & 0o777 for old in tmp_path.glob("a-*")} == {0o640}
+
+
+@pytest.mark.slow
+def test_rotation_recovers_from_failures_on_an_imitation_of_windows(tmp_path, monkeypatch):
+    def rename(path, target, original=Path.rename):
+        assert file._file.closed
+        if errors:
+            raise errors.pop()
+        original(path, target)
+
+    errors = [PermissionError(), OSError("I/O error")]
+    monkeypatch.setattr("pyetcd.base.system.log_outputs.sys", SimpleNamespace(platform="win32"))
+    monkeypatch.setattr(Path, "rename", rename)
+    monkeypatch.setattr(LogFile, "_clean", lambda *_: None)
+    with closing(LogFile(tmp_path / "log", Rotation(maxsize=1))) as file:
+        file.write(["a" * (1 << 20)])
+        with pytest.raises(OSError, match="I/O error"):
+            file.write(["b"])
+        for line in "cde":
+            file.write([line])
+    assert [path.read_text()[-3:] for path in sorted(tmp_path.iterdir())] == ["e", "acd"]

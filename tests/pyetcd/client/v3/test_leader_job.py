@@ -91,6 +91,7 @@ def test_job_that_has_never_led_stops_at_the_end_of_its_block(site):
     leaving = second.do(leave())
     assert site.within(0.2, leaving.done)
     leaving.result()
+    assert second.job._task.cancelled()
     first.do(first.job.stop())
     assert not site.within(1.5, lambda: second.starts)
 
@@ -273,6 +274,8 @@ async def test_wrong_arguments_are_reported_to_the_caller(etcd):
             for function in wrong, generate, None, work(None):
                 with pytest.raises(TypeError, match="the job"):
                     client.run_as_leader(NAME, function)
+            with pytest.raises(TypeError, match="not None"):
+                client.run_as_leader(None, right)
             with pytest.raises(TypeError):
                 client.run_as_leader(NAME, right, value=1)
             with pytest.raises(ValueError, match="ttl_seconds"):
@@ -289,3 +292,9 @@ def test_job_whose_function_has_failed_before_still_waits_for_it_to_stop(site):
     first.do(first.job.stop())
     assert not site.within(0.9, lambda: second.running)
     assert site.within(0.2, lambda: second.running)
+
+
+def test_function_that_ends_without_a_failure_is_also_repeated_only_after_a_pause(site):
+    worker = Worker(site, error=asyncio.CancelledError())
+    assert not site.within(0.8, lambda: len(worker.starts) > 1)
+    assert site.within(0.4, lambda: len(worker.starts) == 2)

@@ -364,7 +364,7 @@ def test_registration_polls_slowly_if_it_cannot_watch(plain_scene, monkeypatch, 
     scene.enter("register", key, "v", ttl_seconds=4)
     before = scene.queue()
     scene.site.run(3)
-    assert scene.queue() == before
+    assert (scene.queue(), scene.sent[JOIN]) == (before, [])
     scene.call("delete", key)
     scene.site.run(1.1)
     assert scene.call("get_value", key) == b"v"
@@ -484,3 +484,31 @@ def test_holder_that_may_no_longer_delete_its_key_still_revokes_its_lease(plain_
     plain_scene.attempt().release()
     plain_scene.site.run(0.1)
     assert (plain_scene.queue(), plain_scene.call("lease_list")) == ((), ())
+
+
+def test_holder_keeps_its_lock_if_its_watch_is_compacted(plain_scene, monkeypatch):
+    opening = AsyncMock(side_effect=[Compacted(1), *[Unavailable(())] * 99])
+    monkeypatch.setattr(WatchConnection, "open", opening)
+    attempt = plain_scene.attempt()
+    assert plain_scene.site.within(2, lambda: opening.call_count > 1)
+    assert attempt.holds
+
+
+def test_registration_pauses_after_a_failure(plain_scene):
+    scene, key = plain_scene, f"{NAME}/web"
+    scene.enter("register", key, "v")
+    scene.faults[JOIN] = [unsent]
+    scene.call("delete", key)
+    scene.site.run(0.5)
+    assert not scene.queue()
+    scene.site.run(0.7)
+    assert scene.queue()
+    assert [request.repeatable for request in scene.sent[JOIN]] == [True, True]
+
+
+def test_closing_stops_every_registration(plain_scene):
+    for name in "ab":
+        plain_scene.enter("register", f"{NAME}/{name}", "")
+    closing = plain_scene.program.loop.create_task(plain_scene.program.client.close())
+    assert plain_scene.site.within(0.2, closing.done)
+    assert not plain_scene.queue()

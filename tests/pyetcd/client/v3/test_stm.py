@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack, contextmanager, suppress
 from functools import partial
 from itertools import count, cycle, product
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 import pytest_asyncio
@@ -444,3 +445,20 @@ def test_blocking_call_reads_again_after_a_pause(etcd: Server) -> None:
 
     etcd.client.stm(conflict)
     assert seen == [b"before 0", b"conflict", b"conflict", b"before 3"]
+
+
+@pytest.mark.slow
+def test_blocking_call_pauses_but_not_beyond_its_deadline(etcd: Server, monkeypatch) -> None:
+    def conflict(stm: Stm) -> None:
+        clock.return_value += 0.25
+        stm.get("k")
+        etcd.client.put("k", "theirs")
+        stm.put("k", "ours")
+
+    clock, event = Mock(return_value=100), Mock()
+    monkeypatch.setattr("pyetcd.client.v3.stm.time", Mock(monotonic=clock))
+    monkeypatch.setattr("pyetcd.client.v3.stm.threading", Mock(Event=lambda: event))
+    monkeypatch.setattr("pyetcd.client.v3.stm.secrets", Mock(randbits=lambda bits: 1 << bits))
+    with pytest.raises(TimeoutError):
+        etcd.client.stm(conflict, wait_seconds=1)
+    event.wait.assert_called_once_with(0.25)

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from pyetcd.client import LeaseLost
-from pyetcd.client.v3.tenure import Tenure
+from pyetcd.client.v3.tenure import Tenure, first_of
 from tests.support.virtual_time import virtual
 
 
@@ -89,3 +89,19 @@ async def test_cancellation_without_a_loss_passes_unchanged(is_own_task: bool) -
     (task if is_own_task else awaited).cancel()
     await asyncio.wait([task])
     assert (task.cancelled(), task.cancelling()) == (True, is_own_task)
+
+
+@pytest.mark.parametrize("seconds", [0, 10])
+@virtual
+async def test_first_of_raises_at_once_even_if_the_other_returns_too(seconds, monkeypatch) -> None:
+    async def fail() -> None:
+        await asyncio.sleep(0)
+        raise OSError("failed")
+
+    async def wait_in_order(tasks, wait=asyncio.wait, **options):
+        done, pending = await wait(tasks, **options)
+        return sorted(done, key=tasks.index), pending
+
+    monkeypatch.setattr(asyncio, "wait", wait_in_order)
+    with pytest.raises(OSError, match="failed"):
+        await asyncio.wait_for(first_of(asyncio.sleep(seconds), fail()), 1)

@@ -85,6 +85,7 @@ def test_route_that_needs_the_cluster_responds_asynchronously(method, path):
         ("PUT", "/v2/machines", "GET,HEAD"),
         ("HEAD", "/v2/stats/self", GET),
         ("POST", "/version", GET),
+        ("POST", "/v2/admin/snapshot", "GET"),
         ("GET", "/config/local/log", "PUT"),
     ],
 )

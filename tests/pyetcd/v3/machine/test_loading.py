@@ -88,3 +88,26 @@ def test_revisions_that_later_commands_read_are_kept(command):
     trimmer = Trimmer(NO_HISTORY)
     trimmer.begin([reading(0), reading(60), command, PutRequest(b"1")])
     assert from_database(random_state(0), trimmer).compact_revision == 40
+
+
+@pytest.mark.parametrize("limit", [NO_LIMIT, NO_HISTORY])
+def test_authors_and_deletions_are_forgotten_only_if_history_is_dropped(limit):
+    state, loaded, trimmer = random_state(0), V3State(), Trimmer(limit)
+    for user in ("ann", "bob", "eve"):
+        state.execute(PutRequest(b"k"), 150, user)
+    loaded.trimmer = trimmer
+    finish(loaded.restore_in_steps(state.capture()))()
+    if trimmer.revision:
+        state.execute(Compact(trimmer.revision), 150, AUTOMATIC)
+    assert [*loaded.revision_times.capture()] == [*state.revision_times.capture()]
+    assert loaded.store.deletions.first_revision == (trimmer.revision or 1)
+
+
+def test_trimming_begins_before_the_whole_snapshot_is_read():
+    store, sizes = random_state(0).store, []
+    finish(store.restore_in_steps(store.capture(), lambda decoder: sizes.append(decoder.size)))
+    assert sizes[0] < sizes[-1]
+
+
+def test_versions_that_are_skipped_do_not_count_as_history():
+    read_store(saved(random_state(0).store), 0, keeps_history=False).check()

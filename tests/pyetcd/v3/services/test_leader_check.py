@@ -6,8 +6,10 @@ from pyetcd.protocol.messages.election import LeaderRequest
 from pyetcd.protocol.messages.health import HealthCheckRequest
 from pyetcd.protocol.messages.lease import LeaseGrantRequest
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, PutRequest
+from pyetcd.protocol.v2_errors import NotSent, RaftInternal
 from pyetcd.protocol.v3_errors import NO_LEADER, NOT_SENT, V3Error
 from pyetcd.server.serving import BEHIND
+from pyetcd.v3.machine.commands import RenewLeases
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 
@@ -190,3 +192,20 @@ def test_member_that_is_behind_rejects_new_streams_without_waiting_for_an_electi
             cluster.run(0.25)
     with pytest.raises(V3Error, match="no leader"):
         client.open("Watch.Watch", hasleader="true")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("error", [NotSent, RaftInternal])
+def test_each_stream_of_a_failed_batch_waits_only_if_it_was_unsent_and_has_time(error):
+    (client, *_), proposals = renewing([5, 60]), []
+    kill_others(client.cluster, client.member)
+    client.member.server.propose = lambda command, done, *_: proposals.append((command, done))
+    streams = [client.open("Lease.LeaseKeepAlive", **GO_CLIENT) for _ in range(3)]
+    for (_, requests), lease in zip(streams, (60, 5, 60), strict=True):
+        requests.on_message(LeaseKeepAliveRequest(lease))
+    client.cluster.run(0.1)
+    proposals.pop()[1](error("failed"))
+    client.cluster.run(0.1)
+    waits = error is NotSent
+    assert [stream.ended is None for stream, _ in streams] == [waits, False, waits]
+    assert [command for command, _ in proposals] == [RenewLeases((60, 60))] * waits

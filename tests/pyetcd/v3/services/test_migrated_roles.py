@@ -58,6 +58,7 @@ def test_grant_stops_once_its_caller_is_no_longer_an_administrator(monkeypatch):
 
 def test_command_replaces_only_the_first_entry_as_in_earlier_releases():
     auth = users.V3Auth()
+    assert auth.kinds_granted("r", b"a", b"b") == []  # A role may be deleted during a grant.
     migrate(auth, Type.WRITE, Type.READWRITE)
     auth.grant("r", b"a", b"b", Type.READ)
     assert auth.kinds_granted("r", b"a", b"b") == [Type.READ, Type.READWRITE]

@@ -483,3 +483,9 @@ async def test_member_finishes_a_committed_takeover_without_the_flag(
     member = await world.start(0, flag)
     await member.stop()
     assert_converted(config)
+
+
+def test_link_to_another_file_system_counts_as_a_mount(monkeypatch) -> None:
+    monkeypatch.setattr(takeover, "is_mount_point", lambda _: False)
+    link = Mock(**{"stat.return_value.st_dev": 1, "parent.stat.return_value.st_dev": 2})
+    assert takeover._is_on_another_mount(link)

@@ -72,3 +72,11 @@ def test_only_a_first_move_to_the_latest_state_needs_proof(monkeypatch, tmp_path
         monkeypatch.setattr(archive, name, stand_in)
     assert [outcome(*kind) for kind in KINDS.values()] == OUTCOMES[names].split()
     assert ("restoring data2" in capsys.readouterr().out) == ("data2" in names)
+
+
+def test_location_is_not_taken_for_part_of_a_time(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(Failed, match='unexpected argument "ago"'):
+        archive.require_quoted_time("10m", ["12:00/missing", "ago"])
+    Path("ago").mkdir()
+    archive.require_quoted_time("10m", ["12:00/missing", "ago"])

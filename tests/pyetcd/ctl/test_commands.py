@@ -473,3 +473,15 @@ async def test_refused_change_of_access_or_membership_fails(server: FakeMember, 
         server.tell({"message": "Insufficient credentials"}, status=401)
         outcome = await ctl(*line.split())
         assert (outcome.code, outcome.out) == (1, ""), line
+
+
+async def test_update_tries_a_name_only_if_the_id_is_unknown(server: FakeMember, ctl: Ctl) -> None:
+    server.tell({"message": "no such member"}, status=404)
+    server.tell({"members": [member("a")]})
+    assert "no such member" in (await ctl("member", "update", "db1", "http://h:1")).err
+    for status in (404, 409):
+        server.tell({"message": "refused"}, status=status)
+        server.tell({"members": [member("a"), member("b", name="db1")]})
+        server.tell(status=204)
+        await ctl("member", "update", "db1", "http://h:1")
+        assert server.targets[-1] == f"PUT /v2/members/{'b' if status == 404 else 'db1'}"

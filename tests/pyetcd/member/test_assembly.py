@@ -19,6 +19,7 @@ from pyetcd.server.startup.identity import Identity
 from pyetcd.v2.commands import Set
 from scripts.sim.bootstrap.site import Site
 from tests.pyetcd.member_world import World, in_loop
+from tests.support.polling import until
 from tests.support.virtual_time import virtual
 
 
@@ -168,3 +169,13 @@ async def test_data_of_etcd_is_converted_only_on_request_and_with_usable_flags(
     with pytest.raises((OSError, TlsError)):
         await world.start()
     assert take_over.called == (cause != "none" and not mistake)
+
+
+@pytest.mark.slow
+@in_loop
+async def test_member_uses_its_election_timeout_and_leaves_no_task_behind(tmp_path):
+    member = await World(tmp_path).start()
+    config = member.server.node.core._state.config
+    await member.stop()
+    assert config.election_ticks * config.tick_seconds == pytest.approx(0.2)
+    await until(lambda: len(asyncio.all_tasks()) == 1)

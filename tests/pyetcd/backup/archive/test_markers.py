@@ -44,3 +44,9 @@ def test_marker_is_the_latest_and_replaces_only_those_of_its_member(error: int) 
         }
         expected = directory.absolute() if directory and not error else None
         assert read_directory(storage, latest) == expected
+
+
+def test_damaged_marker_names_no_directory() -> None:
+    storage = Storage()
+    storage.content = {OTHERS[0].file: b"/data\0\0"}
+    assert read_directory(storage, OTHERS[0]) is None

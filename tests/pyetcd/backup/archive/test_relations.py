@@ -266,3 +266,18 @@ def test_history_before_the_buffer_is_continued_by_its_clock_or_else_by_its_bran
             proven = [saved for saved in possible if offset and saved.summary.clock == offset]
             related = [saved for saved in possible if saved.summary.ancestry]
             assert recent.own_history(listing_of(*backups), state) == (proven or related)[-1:]
+
+
+def test_buffer_drops_only_its_surplus_and_spares_unshipped_entries_until_it_is_full() -> None:
+    server = Mock(**{"node.core.log.base.index": 0})
+    # Each entry counts as 1000 bytes.
+    server.node.core.log.slice = lambda index, _: [Entry(index, 1, NORMAL, bytes(800), 0)]
+    recent = RecentEntries(server, 5500)
+    for index in range(1, 10):
+        server.applier.raft_index = index
+        recent.collect()
+    assert recent.start.index == 3
+    for share, shipped, start in ((6000, 9, 3), (0, 2, 3), (0, 3, 3), (0, 4, 4), (2000, 9, 7)):
+        server.budget.memory_limit = 64 * share
+        recent.drop_shipped(shipped)
+        assert recent.start.index == start

@@ -305,3 +305,8 @@ async def test_slow_requests_are_shown_with_their_reason(server: FakeMember, ctl
         f"2026-01-01T00:00:02.000Z, 1.25s, Put, key, disk, 10.0.0.7:40312, {server.url}\n"
         f"2026-01-01T00:00:01.000Z, 200ms, Range, [a, b), majority, , {server.url}\n"
     )
+
+
+async def test_endpoint_with_a_path_is_no_error(server: FakeMember, capsys) -> None:
+    server.tell({"header": {"revision": "2"}})
+    assert (await Ctl(capsys, f"{server.url}/proxy")("put", "a", "1")).code == 0

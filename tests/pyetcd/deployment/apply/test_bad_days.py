@@ -341,3 +341,15 @@ def test_a_member_counts_again_as_soon_as_it_responds_without_ssh(lab: Lab) -> N
     lab.world.host(3).has_ssh = False
     lab.fail()
     assert having(lab, SETTING) == ["node1", "node2"]
+
+
+def test_old_members_start_again_if_the_restore_runs_out_of_space(lab: Lab, monkeypatch) -> None:
+    def fill() -> None:
+        target = "tests.pyetcd.deployment.apply.lab._read_source"
+        monkeypatch.setattr(target, lambda serve, _: serve(b'["", 15000000]'))
+
+    lab.deploy(1)
+    lab.when("after stop node1", fill)
+    result = lab.fail("--restore")
+    assert "lacks at least 15 MB in /var/lib for the restore" in result.output
+    assert result.events[-1] == "start node1"

@@ -191,3 +191,14 @@ def test_a_member_is_believed_only_if_the_folders_current_ca_vouches_for_its_add
                 assert believed == [url for url in urls if trusted is ca and host in url]
         finally:
             server.shutdown()
+
+
+@pytest.mark.slow
+def test_the_size_comes_from_a_ready_member_or_else_any(etcd: Server, url: str, read: Read) -> None:
+    for _ in range(2):
+        etcd.client.put("key", bytes(100_000))
+    cluster, lagging = Cluster(read, []), Probe(url, 1, 3, 2, is_ready=False)
+    real = lagging._replace(url=etcd.endpoints[0])
+    failing = lagging._replace(url=url.replace("http:", "https:"), is_ready=True)
+    for probes in ((lagging, real._replace(is_ready=True)), (failing, real)):
+        assert cluster.state_bytes(View(probes)) >= 200_000

@@ -18,6 +18,7 @@ from pyetcd.deployment.apply.remote import Remote, Service, StepFailed
 from pyetcd.deployment.machines import Machine
 
 Connect = Callable[[str], Remote]
+SAVE_SCRIPT = 'echo "$script" > script\n'
 
 
 @pytest.fixture
@@ -36,6 +37,10 @@ def connect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Connect:
 
 def report(name: str, text: str = "") -> str:
     return f"echo 'pyetcd-report {name} {b64encode(text.encode()).decode()}'\n"
+
+
+def saved_script() -> str:
+    return b64decode(Path("script").read_text()).decode()
 
 
 def test_a_lock_is_kept_alive(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -144,7 +149,7 @@ def test_arguments_reach_a_step_verbatim_and_not_on_the_command_line(connect: Co
     arguments = ["hunter2 x", "$(echo a)", "`echo b`", "it's", "c; echo d", "*", "e\nf", ""]
     connect('echo "$script" > script; echo "$@" > command').run("start", *arguments)
     assert "hunter2" not in Path("command").read_text()
-    header = b64decode(Path("script").read_text()).decode().partition("\n#")[0]
+    header = saved_script().partition("\n#")[0]
     output = subprocess.check_output(["/bin/sh", "-c", f'{header}\nprintf "%s|" "$@"'], text=True)
     assert output.split("|") == ["run", "start", *arguments, ""]
 
@@ -182,3 +187,54 @@ def test_ctrl_c_in_the_real_command_says_how_to_continue(
         run.send_signal(signal.SIGINT)
         assert b"interrupted; run this again" in run.communicate()[1]
     assert run.returncode == 130
+
+
+@pytest.mark.slow
+def test_a_step_gets_a_whole_file_or_a_response_to_each_complete_request(connect: Connect) -> None:
+    (upload := BytesIO()).write(b"data")
+    connect("/bin/cat > file").run("place", upload=upload)
+    assert Path("file").read_text() == "data"
+    requests = report("begin") + report("request", "abc") + "read -r size\n" + report("request")
+    remote = connect(f"{requests}/bin/cat > size$size; printf 'pyetcd-report request dG9y'")
+    remote.run("restore", serve={b"abc": b"done"}.__getitem__)
+    assert Path("size4").read_text() == "done"
+
+
+@pytest.mark.slow
+def test_backups_are_shared_completely_or_with_an_error(connect: Connect) -> None:
+    echo = r"""read -r line; printf '3\n%s' "$line"; read -r line; printf '3\nx'"""
+    with connect(SAVE_SCRIPT + report("share", "ready") + echo).share("/my-backups") as respond:
+        assert respond(b"abc") == b"abc"
+        with pytest.raises(StepFailed, match="connection was lost"):
+            respond(b"def")
+    assert " /my-backups\n" in saved_script()
+    with pytest.raises(StepFailed, match="denied"), connect("echo denied").share("/"):
+        pass
+    with connect(report("share", "missing") + "read -r line; : > closed").share("/") as respond:
+        assert respond is None
+    assert Path("closed").exists()
+
+
+@pytest.mark.slow
+def test_a_relay_gets_its_program(connect: Connect) -> None:
+    with closing(connect(SAVE_SCRIPT + report("lock", "held") + "/bin/cat")) as remote:
+        remote.lock()
+        assert remote.relay("url")
+    assert "class Socket" in saved_script()
+
+
+@pytest.mark.slow
+def test_every_directory_is_measured(connect: Connect) -> None:
+    reports = report("begin") + report("0", "a 2 512 3 5") + report("1", "b 1 4096")
+    usages = connect(SAVE_SCRIPT + reports).measure("/full", "/empty")
+    assert usages == [("a", 1024, 8, 5), ("b", 4096, 0, 0)]
+    assert "measure /full /empty\n" in saved_script()
+
+
+@pytest.mark.slow
+def test_a_step_fails_although_a_child_of_ssh_still_blocks_the_upload(connect: Connect) -> None:
+    os.mkfifo("release")
+    remote = connect("exec 3<&0 > output 2>&1; read -r line < release & exit 1")
+    with pytest.raises(StepFailed):
+        remote.run("place", upload=BytesIO(bytes(2 << 20)))
+    Path("release").write_text("\n")

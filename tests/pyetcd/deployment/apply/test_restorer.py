@@ -1,6 +1,7 @@
 """A restore on a machine fetches what it reads, once, and writes only what fits."""
 
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -8,6 +9,7 @@ import zlib
 from base64 import b64decode
 from pathlib import Path
 from typing import NamedTuple
+from unittest.mock import Mock
 
 import pytest
 
@@ -207,5 +209,12 @@ def test_only_the_backups_are_shared(tmp_path: Path) -> None:
 def test_listing_has_exactly_the_files_after_the_given_name(tmp_path: Path) -> None:
     for name in "abc":
         (tmp_path / name).write_text(name)
+    os.mkfifo(tmp_path / "pipe")
     response = share.respond(str(tmp_path), json.dumps(["list", "", "b"]).encode())
     assert json.loads(zlib.decompress(response)) == [None, [{"c": 1}, []]]
+
+
+def test_error_without_a_number_is_passed_on(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(share, "_list", Mock(side_effect=OSError))
+    response = share.respond(str(tmp_path), b'["list", "", ""]')
+    assert json.loads(zlib.decompress(response))[0][0] == "EIO"

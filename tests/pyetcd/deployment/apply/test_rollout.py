@@ -149,3 +149,14 @@ def test_no_member_is_changed_unless_each_can_use_a_new_backup_location(
     lab.set("ETCD_BACKUP_DIR=/mnt/new", f"members/node{number}.env")
     lab.world.host(number).reaches_backups = False
     assert {event.split()[0] for event in lab.fail().events} == {"claim", "prepare", "try_backups"}
+
+
+@pytest.mark.slow
+def test_the_cluster_is_looked_for_on_every_former_machine(lab: Lab) -> None:
+    lab.deploy(5)
+    for name in ("node4", "node5"):
+        lab.init(f"remove {name}")
+    stop(lab, 4, 5)
+    lab.failed_probes.clear()
+    lab.apply("--dry-run")
+    assert {*lab.failed_probes} == {"https://10.0.0.4:2379", "https://10.0.0.5:2379"}

@@ -1,11 +1,16 @@
 """No step of `pyetcd apply` writes more than a disk can spare."""
 
 import json
+from collections.abc import Callable
+from contextlib import nullcontext
+from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from pyetcd.deployment.apply import space
+from pyetcd.deployment.apply import restore, space
+from pyetcd.deployment.apply.remote import Usage
 from tests.pyetcd.deployment.apply.lab import Lab, source
 
 MB = 10**6
@@ -60,9 +65,10 @@ def test_space_is_reserved_only_while_the_member_is_running(lab: Lab) -> None:
 
 @pytest.mark.slow
 def test_program_needs_spare_space_but_a_setting_does_not(lab: Lab) -> None:
-    lab.free_bytes["10.0.0.2"] = 300 * MB
+    lab.free_bytes["10.0.0.2"] = 0
     lab.set("ETCD_MAX_BACKUPS=5")
     lab.apply()
+    lab.free_bytes["10.0.0.2"] = 300 * MB
     result = lab.fail(source("1.6"))
     assert "10.0.0.2 lacks at least 34 MB in /var/lib" in result.output
     assert "prepare node2" not in result.events
@@ -80,3 +86,66 @@ def test_member_is_added_only_if_the_data_fits(lab: Lab) -> None:
     lab.free_bytes["10.0.0.4"] += 34 * MB
     lab.apply()
     lab.check_converged()
+
+
+def use_disks(monkeypatch: pytest.MonkeyPatch, usage: Callable[[str, str], Usage]) -> None:
+    """Let a function of the member's name and a path describe that directory."""
+    monkeypatch.setattr(
+        "tests.pyetcd.deployment.apply.lab._Remote.measure",
+        lambda remote, *paths: [usage(remote.machine.name, path) for path in paths],
+    )
+
+
+@pytest.mark.slow
+def test_move_needs_space_for_all_copies_and_for_the_largest_state(lab: Lab, monkeypatch) -> None:
+    sizes = {"node1": 10 * MB, "node2": 30 * MB, "node3": 20 * MB}
+    use_disks(monkeypatch, lambda name, _: Usage("disk", 10**12, sizes[name], sizes[name]))
+    needed = 120 * MB + 60 * MB + 3 * (60 * MB + space.LOG_BYTES)
+    monkeypatch.setattr(
+        space.shutil, "disk_usage", lambda _: SimpleNamespace(free=needed - 15 * MB)
+    )
+    assert "your own machine lacks 15 MB" in lab.fail(RESTORES[1]).output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("place", ["own", "staging", "buffer"])
+def test_no_data_is_replaced_if_temporary_space_runs_out_late(lab: Lab, monkeypatch, place) -> None:
+    own, free, file = SimpleNamespace(free=10**12), {}, Mock()
+    monkeypatch.setattr(space.shutil, "disk_usage", lambda _: own)
+    use_disks(monkeypatch, lambda *directory: Usage("disk", free.get(directory, 10**12)))
+    if place == "own":
+        lab.when("after stop node3", lambda: setattr(own, "free", 299 * MB))
+    elif place == "staging":
+        lab.when("after discard node1", lambda: free.update({("node1", space.WORK): 99 * MB}))
+    else:
+        file.flush.side_effect = OSError("full")
+        monkeypatch.setattr(restore, "TemporaryFile", lambda: nullcontext(file))
+    assert "this run has not changed any data" in lab.fail("--restore").output
+
+
+@pytest.mark.slow
+def test_all_wheels_must_fit_and_the_build_is_told_what_to_spare(lab: Lab, monkeypatch) -> None:
+    wheel = Path(source("1.6").split()[1]).read_bytes()
+    Path("other-1-py3-none-any.whl").write_bytes(wheel)
+    Path(source("1.5").split()[1]).unlink()
+    free = 2 * len(wheel) - 1
+    use_disks(monkeypatch, lambda _, path: Usage(Path(path).name, free, 1, 1))
+    assert "for the program's files" in lab.fail("--source .").output
+    free += 1
+    lab.check_step = Mock(wraps=lab.check_step)
+    lab.apply(source("1.6"))
+    upload = next(call.args[-1] for call in lab.check_step.mock_calls if "prepare" in call.args)
+    assert upload["member/reserved"] == b"wal %d\nsnap 4\npyetcd 2\n" % space.LOG_BYTES
+
+
+@pytest.mark.slow
+def test_moving_or_rejoining_member_needs_space_unless_its_data_is_in_memory(lab: Lab) -> None:
+    lab.free_bytes = dict.fromkeys(("10.0.0.3", "10.0.0.4"), 100 * MB)
+    lab.init("move node3=10.0.0.4")
+    assert "for the member's data" in lab.fail().output
+    lab.init("remove node3")
+    lab.apply()
+    lab.init("add node3=10.0.0.3")
+    assert "for the member's data" in lab.fail().output
+    lab.set("ETCD_DATA_DIR=memory:", "members/node3.env")
+    lab.apply()

@@ -310,3 +310,11 @@ def test_discarded_certificate_is_spared_only_if_it_followed_its_holders_revocat
     with copy.command() as ledger:
         is_valid = {record: not record.revoked_at for record in ledger.records}
     assert is_valid == {old: False, new: known == new.holder}
+
+
+def test_revocation_that_was_reverted_before_there_was_a_ledger_stays_undone(tmp_path, monkeypatch):
+    """Otherwise, an upgrade could lock out a client whose revocation was a mistake."""
+    record = Record(HOLDERS[0], FILES[0], "1", "", "", "2026-01-01T00:00:00+00:00")
+    imitate_git(monkeypatch, {STATE: json.dumps(asdict(State("cluster", certificates=[record])))})
+    with Copy(tmp_path).command() as ledger:
+        assert [(each.serial, each.revoked_at) for each in ledger.records] == [("1", "")]

@@ -13,6 +13,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from pyetcd.base.system.logs import PACKAGES
+from pyetcd.base.system.process import raise_descriptor_limit
 from pyetcd.base.system.side_thread import SAVING_THREAD
 from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster
@@ -34,6 +35,9 @@ settings.load_profile("untimed")
 
 # With Python's default, a quarter of the time to collect the tests goes to garbage collection.
 gc.set_threshold(50_000)
+
+# Each reserved port holds a descriptor until the run ends, and macOS allows only 256 by default.
+raise_descriptor_limit()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

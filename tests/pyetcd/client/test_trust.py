@@ -21,6 +21,7 @@ from pyetcd.client.exchange import complete
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.client.transport import VERSION_REQUEST
 from pyetcd.testing.certificates import Authority
+from tests.support.platforms import needs_linux
 
 ERRORS = ClientError, FetchError, etcd3.exceptions.Etcd3Exception
 
@@ -124,6 +125,7 @@ def system(tmp_path, monkeypatch):
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("way", WAYS)
+@needs_linux("127.0.0.2")
 def test_request_reaches_only_a_server_with_the_right_issuer_and_name(way, system, tmp_path):
     own = Authority(tmp_path)
     own_files = own.path, *reversed(own.issue("ann"))

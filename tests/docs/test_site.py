@@ -38,7 +38,7 @@ BEST = {
     "ls": "pyetcdctl.html#list-keys-ls-and-count-them",
     "--count-only": "pyetcdctl.html#list-keys-ls-and-count-them",
     "atomic counter": "python-client.html#optimistic-transactions-stm-and-atomic-counters",
-    "too many open files": "errors.html#other-recurring-log-messages",
+    "too many open files": "limits.html",
     "delete wal files": "recovery.html#a-disk-is-full",
     "two nodes": "concepts.html#cluster-size-are-two-nodes-enough",
     "back to etcd": "migration.html#from-pyetcd-back-to-etcd",

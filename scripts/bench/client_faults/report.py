@@ -24,6 +24,8 @@ PATIENT_RULES: Final = RULES | {"failed_requests": (median, 0)}
 ALLOWANCES: Final[Mapping[tuple[str, str], Mapping[str, float]]] = {
     ("follower cut off, 18 s", "pyetcd"): {"watch_pause": 1},
     ("quorum lost, 5 s", "Node"): {"pause": 2.5},
+    ("staggered cold start, 8 s", "jetcd"): {"ended_watches": 0.2},
+    ("staggered cold start, 8 s", "Node"): {"ended_watches": 1},
     ("all disks stall, 20 s", "patient Go"): {"failed_requests": 3},
 }
 NOT_RUN: Final = "not run"

@@ -10,7 +10,7 @@ from scripts.bench.client_faults import command
 from scripts.bench.client_faults.libraries import Driver, DriverFailed, Library
 from scripts.bench.client_faults.outcomes import Observation, Outcome, Report, outcome_of
 from scripts.bench.client_faults.report import Cell, render, unexplained
-from scripts.bench.client_faults.trial import Trial
+from scripts.bench.client_faults.trial import DISTURBED, Trial
 
 PERIOD = Observation(began=10, ended=30)
 
@@ -142,12 +142,13 @@ def compare(monkeypatch, tmp_path):
     def compare(*options: str, **outcomes: dict) -> list[str]:
         servers = []
 
-        def run(trial: Trial) -> None:
+        def run(trial: Trial) -> tuple[int, str]:
             servers.append(trial.server)
             if trial.server in outcomes:
                 trial.directory.mkdir(parents=True)
                 saved = json.dumps({"Go": outcomes[trial.server]})
                 (trial.directory / "outcomes.json").write_text(saved)
+            return int(trial.server not in outcomes), ""
 
         monkeypatch.setattr(Trial, "run", run)
         run_benchmark(monkeypatch, "--clients", "--etcd=etcd", f"--results={tmp_path}", *options)
@@ -168,6 +169,27 @@ def test_worse_cell_fails_the_comparison_until_it_is_repeated(compare):
     with pytest.raises(SystemExit, match="1"):
         compare(pyetcd={"lost_leases": 1}, etcd={})
     assert compare("--again", "--servers", "pyetcd", pyetcd={}) == ["pyetcd"]
+
+
+def test_only_a_fault_with_a_worse_cell_gets_more_rounds(compare):
+    assert len(compare("--confirm=3", pyetcd={}, etcd={})) == 2
+    with pytest.raises(SystemExit, match="1"):
+        compare("--again", pyetcd={"pause": 9}, etcd={})
+    assert len(compare("--confirm=3", pyetcd={}, etcd={})) == 4
+    assert compare("--confirm=3") == []
+    with pytest.raises(SystemExit, match="1"):
+        compare("--confirm=3", "--again", pyetcd={"pause": 9}, etcd={})
+
+
+@pytest.mark.parametrize(
+    ("statuses", "attempts"), [([1, 0], 1), ([DISTURBED, 0, 0], 2), ([DISTURBED] * 9, 4)]
+)
+@pytest.mark.usefixtures("compare")
+def test_only_a_disturbed_trial_is_repeated(monkeypatch, statuses, attempts):
+    left = list(statuses)
+    monkeypatch.setattr(Trial, "run", lambda trial: (left.pop(0), ""))
+    run_benchmark(monkeypatch)
+    assert len(statuses) - len(left) == attempts
 
 
 @pytest.mark.parametrize(

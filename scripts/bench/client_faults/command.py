@@ -11,8 +11,14 @@ from pathlib import Path
 from typing import Final
 
 from scripts.bench.client_faults.libraries import BUILD, GO_DRIVER, LIBRARIES, Library
-from scripts.bench.client_faults.report import Cell, render, unexplained
-from scripts.bench.client_faults.trial import Trial
+from scripts.bench.client_faults.report import (
+    ALLOWANCES,
+    SECURE_ALLOWANCES,
+    Cell,
+    render,
+    unexplained,
+)
+from scripts.bench.client_faults.trial import DISTURBED, Trial
 from scripts.bench.options import etcd_program, positive
 from scripts.harness import go_programs
 from scripts.harness.bad_disk import HAS_STRACE
@@ -22,6 +28,8 @@ from scripts.soak.namespaces import why_not
 SERVERS: Final = ("pyetcd", "etcd", "etcd-v2")
 # Between the starts of the first trials, which need most of their CPU time then
 STAGGER_SECONDS: Final = 5.0
+# How often a disturbed trial is repeated, with no other beside it. Other failures are not retried.
+RETRIES: Final = 3
 
 
 class CannotRun(Exception):
@@ -46,6 +54,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     add("--secure", action="store_true", help="use TLS and passwords")
     add("--rounds", type=positive, default=1, metavar="N", help="trials per fault and server")
+    add("--confirm", type=positive, default=1, metavar="N", help="rounds if a cell is worse")
     add("--jobs", type=positive, default=1, metavar="N", help="trials that run at the same time")
     add("--results", type=Path, metavar="DIR", help="save trials here, and skip those that it has")
     add("--servers", nargs="+", choices=SERVERS, default=SERVERS, help="run only their trials")
@@ -59,44 +68,46 @@ def compare(faults: list[str], options: argparse.Namespace) -> bool:
     libraries = [library for library in chosen if library.can_be_secure or not options.secure]
     if not libraries:
         raise CannotRun("the chosen libraries do not work with --secure")
+    allowances = SECURE_ALLOWANCES if options.secure else ALLOWANCES
+    cells = {
+        (fault, library.name): Cell([], [], library.is_patient)
+        for fault in faults
+        for library in libraries
+    }
+    planned = missing = 0
     with tempfile.TemporaryDirectory(prefix="failover-") as scratch:
         results = Path(options.results or scratch).resolve()
-        trials = list(_plan(faults, libraries, results, options))
-        due = [
-            trial
-            for trial in trials
-            if trial.command and trial.server in options.servers
-            if options.again or not trial.outcomes()
-        ]
-        if due and not options.report:
-            _prepare(libraries)
-            _run(due, options.jobs)
-        cells = {
-            (fault, library.name): Cell([], [], library.is_patient)
-            for fault in faults
-            for library in libraries
-        }
-        for trial in trials:
-            for name, outcome in trial.outcomes().items():
-                cell = cells[trial.fault, name]
-                (cell.pyetcd if trial.server == "pyetcd" else cell.etcd).append(outcome)
-        missing = sum(not trial.outcomes() for trial in trials)
-    print(render(cells))
+        for first, last in (1, options.rounds), (options.rounds + 1, options.confirm):
+            trials = list(_plan(faults, range(first, last + 1), libraries, results, options))
+            _run_due(trials, libraries, options)
+            for trial in trials:
+                for name, outcome in trial.outcomes().items():
+                    cell = cells[trial.fault, name]
+                    (cell.pyetcd if trial.server == "pyetcd" else cell.etcd).append(outcome)
+            planned += len(trials)
+            missing += sum(not trial.outcomes() for trial in trials)
+            worse = [key for key, cell in cells.items() if unexplained({key: cell}, allowances)]
+            faults = sorted({fault for fault, _ in worse})
+    print(render(cells, allowances))
     if missing:
-        print(f"- Incomplete: {missing} of {len(trials)} trials have failed or were not run")
-    return not missing and not unexplained(cells)
+        print(f"- Incomplete: {missing} of {planned} trials have failed or were not run")
+    return not missing and not unexplained(cells, allowances)
 
 
 def _plan(
-    faults: list[str], libraries: list[Library], results: Path, options: argparse.Namespace
+    faults: list[str],
+    rounds: range,
+    libraries: list[Library],
+    results: Path,
+    options: argparse.Namespace,
 ) -> Iterator[Trial]:
-    """Yield all trials. The servers alternate, so that they meet the same load on the machine."""
+    """Yield the trials. The servers alternate, so that they meet the same load on the machine."""
     commands = {
         "pyetcd": COMMAND,
         "etcd": [options.etcd] if options.etcd else [],
         "etcd-v2": [options.etcd_v2, "--enable-v2"] if options.etcd_v2 else [],
     }
-    for number, fault, server in product(range(1, options.rounds + 1), faults, SERVERS):
+    for number, fault, server in product(rounds, faults, SERVERS):
         if names := [library.name for library in libraries if server in ("pyetcd", library.rival)]:
             yield Trial(
                 str(results), server, commands[server], fault, number, options.secure, names
@@ -117,17 +128,39 @@ def _prepare(libraries: list[Library]) -> None:
         raise CannotRun("strace is not installed")
 
 
-def _run(trials: list[Trial], jobs: int) -> None:
+def _run_due(trials: list[Trial], libraries: list[Library], options: argparse.Namespace) -> None:
+    due = [
+        trial
+        for trial in trials
+        if trial.command and trial.server in options.servers
+        if options.again or not trial.outcomes()
+    ]
+    if options.report or not due:
+        return
+    _prepare(libraries)
     # All of them first, so that an interrupted repetition cannot mix old results with new ones.
-    for trial in trials:
+    for trial in due:
         trial.discard()
+    disturbed = _run(due, options.jobs)
+    for _ in range(RETRIES):
+        disturbed = _run(disturbed, jobs=1)
 
-    def run(position: int) -> str:
+
+def _run(trials: list[Trial], jobs: int) -> list[Trial]:
+    """Run the trials, and return those that were disturbed."""
+
+    def run(position: int) -> tuple[Trial, int, str]:
         if position < jobs:
             time.sleep(position * STAGGER_SECONDS)
-        return trials[position].run()
+        return trials[position], *trials[position].run()
 
+    disturbed = []
     # Unlike an executor, this pool does not wait for its threads after Ctrl-C.
     with ThreadPool(jobs) as pool:
-        for count, line in enumerate(pool.imap_unordered(run, range(len(trials))), start=1):
-            print(f"[{count}/{len(trials)}] {line}", file=sys.stderr)
+        ended = pool.imap_unordered(run, range(len(trials)))
+        for count, (trial, status, output) in enumerate(ended, start=1):
+            result = f"failed\n{output}" if status else "done"
+            print(f"[{count}/{len(trials)}] {trial.directory.name}: {result}", file=sys.stderr)
+            if status == DISTURBED:
+                disturbed.append(trial)
+    return disturbed

@@ -2,10 +2,13 @@
 
 from collections.abc import Mapping
 from statistics import mean, median
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from scripts.bench.client_faults.outcomes import Outcome
 from scripts.references.markdown import table
+
+# By fault and library, and then by outcome
+Allowances: TypeAlias = Mapping[tuple[str, str], Mapping[str, float]]
 
 # How the rounds of each outcome are combined, and by how much that may exceed etcd's worst round.
 # A mean exposes even one loss where etcd has none. Failed requests are not judged, because a client
@@ -21,12 +24,15 @@ RULES: Final = {
 # median ignores a write that happens to be in flight when its member is killed.
 PATIENT_RULES: Final = RULES | {"failed_requests": (median, 0)}
 # The worse cells that docs/reference/performance.md explains, and their additional tolerances
-ALLOWANCES: Final[Mapping[tuple[str, str], Mapping[str, float]]] = {
+ALLOWANCES: Final[Allowances] = {
     ("follower cut off, 18 s", "pyetcd"): {"watch_pause": 1},
     ("quorum lost, 5 s", "Node"): {"pause": 2.5},
     ("staggered cold start, 8 s", "jetcd"): {"ended_watches": 0.2},
     ("staggered cold start, 8 s", "Node"): {"ended_watches": 1},
     ("all disks stall, 20 s", "patient Go"): {"failed_requests": 3},
+}
+SECURE_ALLOWANCES: Final[Allowances] = {
+    **ALLOWANCES,
 }
 NOT_RUN: Final = "not run"
 # More would not fit a page.
@@ -66,7 +72,7 @@ class Cell(NamedTuple):
         return f"**{text}**" if self.regressions() else text
 
 
-def render(cells: Mapping[tuple[str, str], Cell]) -> str:
+def render(cells: Mapping[tuple[str, str], Cell], allowances: Allowances = ALLOWANCES) -> str:
     """Return a summary and all cells as Markdown tables, and list the unexplained ones."""
     faults, libraries = ([*dict.fromkeys(names)] for names in zip(*cells, strict=True))
     rows = [[fault, *_totals({name: cells[fault, name] for name in libraries})] for fault in faults]
@@ -75,15 +81,17 @@ def render(cells: Mapping[tuple[str, str], Cell]) -> str:
         names = libraries[first : first + LIBRARIES_PER_TABLE]
         rows = [[fault, *(str(cells[fault, name]) for name in names)] for fault in faults]
         tables.append(table(["pyetcd / etcd", *names], rows))
-    return "\n\n".join([*tables, "\n".join(unexplained(cells))])
+    return "\n\n".join([*tables, "\n".join(unexplained(cells, allowances))])
 
 
-def unexplained(cells: Mapping[tuple[str, str], Cell]) -> list[str]:
+def unexplained(
+    cells: Mapping[tuple[str, str], Cell], allowances: Allowances = ALLOWANCES
+) -> list[str]:
     """Return a line for each outcome that is worse than on etcd by more than its allowance."""
     return [
         f"- Worse: {fault}, {library}: {regression}"
         for (fault, library), cell in cells.items()
-        for regression in cell.regressions(**ALLOWANCES.get((fault, library), {}))
+        for regression in cell.regressions(**allowances.get((fault, library), {}))
     ]
 
 

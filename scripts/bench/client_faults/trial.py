@@ -4,7 +4,6 @@ A trial runs in its own process and namespaces, so the kernel removes all that i
 """
 
 import json
-import os
 import re
 import shutil
 import subprocess
@@ -26,8 +25,8 @@ LEAD_SECONDS: Final = (3.7, 5.0, 2.3, 4.3, 3.0)
 RECOVERY_SECONDS: Final = 12.0
 MAX_DELAY_SECONDS: Final = 2.0
 LAST_EVENT_SECONDS: Final = 1.0
-# For a trial that is disturbed. Other failures are not retried.
-ATTEMPTS: Final = 3
+# The exit status of a trial that has missed its timing
+DISTURBED: Final = 75
 _ISOLATED: Final = [
     *("setpriv", "--pdeathsig", "KILL"),
     *("unshare", "--pid", "--mount-proc", "--kill-child"),
@@ -65,18 +64,15 @@ class Trial(NamedTuple):
         if self.directory.exists():
             shutil.rmtree(self.directory)
 
-    def run(self, attempt: int = 1) -> str:
-        """Run the trial in a new process, and return a line about how that went."""
+    def run(self) -> tuple[int, str]:
+        """Run the trial in a new process, and return its exit status and output."""
         self.discard()
         self.directory.mkdir(parents=True)
         log_path = self.directory / "trial.log"
         with log_path.open("w") as log:
             command = [*_ISOLATED, sys.executable, "-u", "-m", __name__, json.dumps(self)]
-            code = subprocess.call(command, cwd=ROOT, stdout=log, stderr=log)
-        if code == os.EX_TEMPFAIL and attempt < ATTEMPTS:
-            return self.run(attempt + 1)
-        result = f"failed\n{log_path.read_text()}" if code else "done"
-        return f"{self.directory.name}, attempt {attempt}: {result}"
+            status = subprocess.call(command, cwd=ROOT, stdout=log, stderr=log)
+        return status, log_path.read_text()
 
 
 def main(trial: Trial) -> None:
@@ -162,5 +158,5 @@ if __name__ == "__main__":
     try:
         main(Trial(*json.loads(sys.argv[1])))
     except Disturbed as error:
-        print(f"{error}; use a quieter machine or fewer --jobs")
-        sys.exit(os.EX_TEMPFAIL)
+        print(f"{error}; the machine is too busy")
+        sys.exit(DISTURBED)

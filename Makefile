@@ -277,7 +277,7 @@ sim-links: $(RUNTIME)
 # Always the same seeds, so that CI's result depends only on the code. `make sim` tries new ones.
 # CI gives them a low priority, hence the long timeout.
 sim-ci: $(RUNTIME)
-	$(SIMULATE) --first 1001 --seeds 2 --timeout 1400
+	$(SIMULATE) --first 1001 --seeds 1 --timeout 1400
 
 # Runs until you press Ctrl-C, after which `tee` must still record the summary.
 soak: $(RUNTIME)

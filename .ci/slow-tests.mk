@@ -26,11 +26,12 @@ test-slow-clients: $(TOOLS) $(PYTHON_ETCD3)
 
 # These run in virtual time. CI gives them a low priority, hence the long timeout.
 SIMULATIONS := simulations scripts/sim raft/sim mutants
+IN_REAL_TIME := tests/simulations/test_runner.py
 test-slow-sim: $(TOOLS)
-	$(SLOW) --timeout=900 $(addprefix tests/,$(SIMULATIONS))
+	$(SLOW) --timeout=900 $(addprefix tests/,$(SIMULATIONS)) --ignore $(IN_REAL_TIME)
 
 test-slow-scripts: $(TOOLS)
-	$(SLOW) tests/scripts --ignore tests/scripts/sim
+	$(SLOW) tests/scripts $(IN_REAL_TIME) --ignore tests/scripts/sim
 
 test-slow-others: $(TOOLS)
 	$(SLOW) $(addprefix --ignore tests/,cluster docs pyetcd clients scripts $(SIMULATIONS))

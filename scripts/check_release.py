@@ -36,7 +36,7 @@ _TESTS: Final = ("tests", ".ci")
 _NOT_IN_TRIALS: Final = (*_MANUAL, *_TESTS, "scripts/bench/client_faults/report.py")
 _CLIENTS: Final = (
     'make etcd client-faults ETCD="$PWD/build/etcd/bin/etcd" ETCD_V2=/usr/bin/etcd'
-    ' ARGS="--results $RESULTS/trials --jobs 3{}"'
+    ' ARGS="--results $RESULTS/trials {}"'
 )
 STEPS: Final = (
     Step("ci", "make ci"),
@@ -49,8 +49,13 @@ STEPS: Final = (
     Step("test-extended", "make test-extended"),
     Step("test-containers", "make test-containers", _TESTS),
     Step("safety-mutants", "make safety-mutants", (*_MANUAL, ".ci")),
-    Step("client-faults", _CLIENTS.format(""), _NOT_IN_TRIALS),
-    Step("client-faults-tls", _CLIENTS.format(" --secure --rounds 1 --confirm 5"), _NOT_IN_TRIALS),
+    Step("client-faults", _CLIENTS.format("--jobs 3"), _NOT_IN_TRIALS),
+    # With TLS, three trials at a time would starve the clients on two cores.
+    Step(
+        "client-faults-tls",
+        _CLIENTS.format("--jobs 2 --secure --rounds 1 --confirm 5"),
+        _NOT_IN_TRIALS,
+    ),
 )
 
 

@@ -257,8 +257,8 @@ def test_lease_is_kept_while_its_server_restarts(etcd_factory: Callable[[], Serv
             etcd.start()
             second = keeping.stdout.readline()
             keeping.kill()
-    assert "keepalived with TTL(9)" in first
-    assert second == first
+    for line in first, second:
+        assert re.fullmatch(rf"lease {lease.id:016x} keepalived with TTL\([1-9]\)\n", line)
 
 
 @pytest.mark.parametrize("words", ["lock job", "lock job echo held", "elect job me"])

@@ -30,7 +30,8 @@ class Lease:
         self.asked = time.monotonic()
         answer = member.put(key, "v", ttl=TTL_SECONDS)
         assert answer.status == 201, answer
-        assert answer.json()["node"]["ttl"] == TTL_SECONDS
+        waited = time.monotonic() - self.asked
+        assert TTL_SECONDS - waited <= answer.json()["node"]["ttl"] <= TTL_SECONDS
 
     def check(self, member: Member) -> None:
         """Wait until the key has expired, and check how long it has lived."""

@@ -111,7 +111,10 @@ def test_writes_continue_during_a_large_request(tmp_path):
             while not large.done():
                 assert member.put("meanwhile", "").status in (200, 201)
                 times.append(time.monotonic())
-            assert large.result().count(b'"TTL":"600"') == 10_000
+            ttls = [int(json.loads(line)["result"]["TTL"]) for line in large.result().splitlines()]
+            assert len(ttls) == 10_000
+            # A renewal that waits for the disk reports the time that the lease has left.
+            assert 500 < min(ttls) <= max(ttls) <= 600
             return max(end - start for start, end in pairwise(times)) / (times[-1] - times[0])
 
         # It would be 1 if writes waited for the large request. Other programs delay some, too.

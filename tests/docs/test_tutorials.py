@@ -13,7 +13,8 @@ SERVICE = ROOT / "examples" / "service"
 SERVICE_TUTORIAL = manual_page("service-tutorial.md")
 # What differs between two runs of the first tutorial
 VARYING = re.compile(
-    r'\b[0-9a-f]{12,}\b|[\d-]{10} [\d:]{8}|^vm:\d+|(?<=remaining\()\d+|(?<="RaftTerm" : )\d+',
+    r'\b[0-9a-f]{12,}\b|[\d-]{10} [\d:]{8}|^vm:\d+|(?<=remaining\()\d+|(?<="RaftTerm" : )\d+'
+    r"|(?<=keepalived with TTL\()\d+",
     re.MULTILINE,
 )
 # The killed instance's registration expires, whereas SIGTERM removes both keys at once.

@@ -154,7 +154,8 @@ def test_calls_watches_and_locks_fail_over() -> None:
             leader = cluster.wait_leader()
             leader.client.put("k", "after")
             assert [next(events).value, next(events).value] == [b"before", b"after"]
-            assert (lock.refresh()[0].TTL, lock.is_acquired()) == (60, True)
+            assert 30 < lock.refresh()[0].TTL <= 60
+            assert lock.is_acquired()
         assert leader.client.get(lock.key) is None
 
 

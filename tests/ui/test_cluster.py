@@ -73,6 +73,7 @@ def test_partitioned_member_does_not_hide_a_new_member(local_cluster, page, peer
     assert new.evaluate(stays)
 
 
+@pytest.mark.extended
 def test_diagram_marks_the_links_that_are_down_or_relayed(etcd_cluster, page):
     first, second, third = (f"{member.member_id:x}" for member in etcd_cluster.members)
     links = [
@@ -94,6 +95,7 @@ def test_diagram_marks_the_links_that_are_down_or_relayed(etcd_cluster, page):
     page.locator(".links .down").wait_for(state="detached")
 
 
+@pytest.mark.extended
 def test_health_speed_and_election_steps_fit_a_laptop_screen(etcd_cluster, page):
     page.set_viewport_size({"width": 1366, "height": 720})
     page.goto(f"{etcd_cluster.leader.url}/ui/")
@@ -114,6 +116,7 @@ def test_health_speed_and_election_steps_fit_a_laptop_screen(etcd_cluster, page)
     assert_visible(page.locator(".story li").nth(4))
 
 
+@pytest.mark.extended
 def test_page_follows_all_members_again_after_it_was_hidden(etcd_cluster, page):
     page.goto(f"{etcd_cluster.members[0].url}/ui/")
     third_healthy = page.get_by_text("healthy").nth(2)
@@ -147,6 +150,7 @@ def test_write_rejected_by_a_partitioned_member_fails_over(etcd_cluster, page):
     assert call(other.url, "auth/role/list")["roles"] == ["dev"]
 
 
+@pytest.mark.extended
 def test_votes_are_counted_after_late_events(etcd_cluster, page):
     page.add_init_script(DELAY)
     page.goto(f"{etcd_cluster.leader.url}/ui/")
@@ -179,6 +183,7 @@ def test_page_explains_why_nothing_works_without_quorum(etcd_cluster, page):
     page.get_by_text("Start the missing members").wait_for()
 
 
+@pytest.mark.extended
 def test_pending_write_count_stays_inside_the_diagram(etcd_cluster, page):
     *killed, lowest = etcd_cluster.members
     page.goto(f"{lowest.url}/ui/")
@@ -192,6 +197,7 @@ def test_pending_write_count_stays_inside_the_diagram(etcd_cluster, page):
     assert note["y"] + note["height"] <= drawing["y"] + drawing["height"]
 
 
+@pytest.mark.extended
 def test_page_says_what_a_slow_request_waited_for(etcd_cluster, page):
     leader = etcd_cluster.wait_leader()
     page.goto(f"{leader.url}/ui/")
@@ -209,6 +215,7 @@ def test_page_says_what_a_slow_request_waited_for(etcd_cluster, page):
     request.get_by_text("waited for").wait_for()
 
 
+@pytest.mark.extended
 def test_leader_history_comes_from_the_member_that_saw_each_leader_first(etcd_cluster, page):
     restarted, other, _ = etcd_cluster.members
 

@@ -9,14 +9,13 @@ from pyetcd.testing import Server
 from pyetcd.testing.gateway import call
 from scripts.harness.processes import wait_for
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(300)]
 
 LAPTOP = {"width": 1366, "height": 720}
 CARDS_FIT = """[...document.querySelectorAll("article")]
     .every(card => card.getBoundingClientRect().bottom + scrollY <= innerHeight)"""
 
 
-@pytest.mark.extended
 def test_first_key_appears_and_survives_the_loss_of_each_member(
     local_cluster, page, tmp_path, monkeypatch, capfd
 ):

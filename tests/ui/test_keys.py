@@ -190,6 +190,7 @@ def test_keyboard_navigates_from_the_search_to_a_key(etcd, page):
     page.get_by_text("blue").wait_for()
 
 
+@pytest.mark.extended
 def test_search_survives_back_and_reload(etcd, page):
     for name in "ab":
         put(etcd, f"/{name}/what?", name)
@@ -320,6 +321,7 @@ def test_open_pages_see_each_others_changes(etcd, context):
     pages[1].get_by_role("treeitem", name="size").wait_for()
 
 
+@pytest.mark.extended
 def test_folder_with_100000_keys_scrolls_to_any_of_them(etcd_factory, page):
     etcd = etcd_factory("--max-txn-ops=10000")
     for start in range(0, 100_000, 10_000):

@@ -36,6 +36,7 @@ def test_learner_is_added_with_advice_and_can_be_removed(etcd_factory, page, pee
     page.get_by_role("heading", name="new member", exact=True).wait_for(state="detached")
 
 
+@pytest.mark.extended
 def test_start_command_has_certificates_for_https_and_fits_a_phone_screen(
     etcd_factory, page, peer_url
 ):

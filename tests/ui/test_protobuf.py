@@ -7,7 +7,7 @@ import yaml
 
 from pyetcd.testing.gateway import call
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 def field(number: int, value: int | str | bytes) -> bytes:

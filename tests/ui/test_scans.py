@@ -2,7 +2,7 @@
 
 import pytest
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 # Returns the seconds, in virtual time, at which scans with the given durations start.
 SCAN_STARTS = """async ([durations, hiddenUntil]) => {

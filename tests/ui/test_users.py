@@ -138,6 +138,7 @@ def test_read_only_keys_offer_no_edit_actions(etcd, page):
     page.get_by_role("button", name="Edit").wait_for()
 
 
+@pytest.mark.extended
 def test_phone_layout_shows_who_deleted_a_key(etcd, page):
     etcd.enable_auth("secret")
     etcd.client.put("config/shop/production/prices.json", "")

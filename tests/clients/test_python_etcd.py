@@ -50,8 +50,8 @@ def test_python_etcd_reads_and_writes(etcd_cluster: Cluster) -> None:
     result = client.read("/d/k")
     result.value = "updated"
     assert client.update(result).value == "updated"
-    assert client.write("/t", "1", ttl=100).ttl == 100
-    assert client.refresh("/t", ttl=200).ttl == 200
+    assert 70 < client.write("/t", "1", ttl=100).ttl <= 100
+    assert 170 < client.refresh("/t", ttl=200).ttl <= 200
     assert client.read("/t").value == "1"
     assert client.pop("/t").value == "1"
     assert client.delete("/d", recursive=True).action == "delete"

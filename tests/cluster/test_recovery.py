@@ -17,9 +17,11 @@ pytestmark = [
 @pytest.mark.parametrize("flags", [[], ["-snapshot-count", "10"]], ids=["log", "snapshot"])
 def test_force_new_cluster_keeps_all_keys(tmp_path: Path, flags: list[str]) -> None:
     with Cluster(tmp_path, flags=flags) as cluster:
-        survivor = cluster.followers()[0]
+        survivor, lost = cluster.followers()
         with Load(cluster.members) as load:
             wait_for(lambda: len(load) > 100, 30, "a hundred writes")
+        # With one member down, a write succeeds only once the survivor has stored the whole log.
+        lost.kill()
         assert survivor.put("ttl", "1", ttl="3600").status == 201
         assert survivor.value("ttl", quorum="true") == "1"
         old_id = member_id(survivor, survivor.name)
@@ -65,6 +67,8 @@ def test_force_new_cluster_keeps_the_last_write(tmp_path: Path) -> None:
     """The last entry in the log is committed, although the log does not say so yet."""
     with Cluster(tmp_path) as cluster:
         leader = cluster.leader()
+        # Two followers could commit the write before it is on the leader's disk.
+        next(member for member in cluster.members if member is not leader).kill()
         assert leader.put("last", "1").status == 201
         for member in cluster.members:
             member.kill()

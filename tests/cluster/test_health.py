@@ -63,7 +63,7 @@ def test_verdict_follows_failures_without_a_login(tmp_path, health, monkeypatch)
         code, printed = health(killed.client_url, "WARNING: 2 of 3 members are up; one more")
         assert code == 1
         assert f"{hung.name} is down or unreachable: it accepts connections" in printed
-        assert tolerance(url) == 0
+        wait_for(lambda: tolerance(url) == 0, what="the leader to notice it too")
 
         killed.kill()
         code, printed = health(url, "1 of 3 members is up", "-w", "json")

@@ -116,8 +116,9 @@ def test_member_with_data_of_another_cluster_stays_separate(tmp_path: Path):
         guest.terminate()
         guest.data_dir.rename(tmp_path / "own")
         foreigner.data_dir.rename(guest.data_dir)
-        guest.start()
+        # Before the guest starts, because it leads a cluster too.
         leader = cluster.leader()
+        guest.start()
         assert leader.put("alone", "1").status == 201
         guest.wait_serving()
         assert guest.get("foreign").status == 200

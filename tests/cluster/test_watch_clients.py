@@ -125,6 +125,7 @@ def test_watch_continues_while_there_is_no_leader(tmp_path: Path) -> None:
         assert time.monotonic() - began >= ELECTION_TIMEOUTS_SECONDS - 0.1
         for other in others:
             other.start()
-        wait_for(lambda: survivor.put("k", "after").status == 201, 30, "a leader")
+        # An attempt that has timed out may still create the key.
+        wait_for(lambda: survivor.put("k", "after").status in (200, 201), 30, "a leader")
         client.settimeout(10)
         assert b'"value":"after"' in client.recv(65536)

@@ -7,7 +7,7 @@ import yaml
 
 from pyetcd.testing.gateway import call
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.slow
 
 
 def field(number: int, value: int | str | bytes) -> bytes:
@@ -93,6 +93,7 @@ def all_fields(page):
     return yaml.safe_load(page.locator("pre.value").inner_text())
 
 
+@pytest.mark.extended
 def test_unknown_fields_are_collapsed_and_expand_after_the_known_ones(etcd, page):
     spec = field(1, field(1, "data")) + field(12, 0) + field(19, "default")
     text = shown(etcd, page, kubernetes("v1", "Pod", field(2, spec)))
@@ -104,6 +105,7 @@ def test_unknown_fields_are_collapsed_and_expand_after_the_known_ones(etcd, page
     ]
 
 
+@pytest.mark.extended
 def test_string_that_is_also_a_valid_message_stays_a_string(etcd, page):
     value = field(1, "x" * 32).decode()
     container = field(7, field(1, "NAME") + field(2, value))
@@ -111,6 +113,7 @@ def test_string_that_is_also_a_valid_message_stays_a_string(etcd, page):
     assert yaml.safe_load(text)["spec"]["containers"][0]["env"][0]["value"] == value
 
 
+@pytest.mark.extended
 def test_kubernetes_config_maps_keep_their_line_breaks(etcd, page):
     data = field(1, "nginx.conf") + field(2, "server {\n  listen 80;\n}\n")
     settings = kubernetes("v1", "ConfigMap", field(1, META) + field(2, data))
@@ -121,6 +124,7 @@ def test_kubernetes_config_maps_keep_their_line_breaks(etcd, page):
     assert all_fields(page)["field_2"] == {1: "it"}
 
 
+@pytest.mark.extended
 def test_unknown_protobuf_is_shown_with_field_numbers_and_raw_bytes(etcd, page):
     message = (
         field(1, "hello") + field(2, 2**64 - 1) + field(3, field(1, "x" * 10)) + field(3, b"\xff")

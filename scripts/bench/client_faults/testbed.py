@@ -36,15 +36,16 @@ class Testbed:
             self.network.place(member, node)
         # What the drivers need to know, apart from the URLs
         self.variables: dict[str, str] = {}
-        # How long a new process takes until it listens
-        self._startup_seconds = 0.0
+        # How long new processes take until they listen, by how many start together
+        self._startup_seconds: dict[int, float] = {}
 
     def start(self, *, is_secure: bool) -> None:
         """Start the cluster, with TLS and passwords if `is_secure`."""
         flags = self._set_up_tls() if is_secure else []
         for member in self.members:
             member.set_cluster(self.members, "new", self._cluster.token, flags)
-        self._startup_seconds = min(self._time_start([member]) for member in self.members)
+        for group in self.members[:1], self.members[1:]:
+            self._startup_seconds[len(group)] = self._time_start(group)
         self._cluster.start()
         self.members.sort(key=self.is_leader, reverse=True)
         statuses = [self.call(member, "maintenance/status") for member in self.members]
@@ -60,7 +61,7 @@ class Testbed:
 
     def bring_back(self, members: list[Member], seconds: float) -> None:
         """Start members so that they listen after `seconds`, with any server. Raises Disturbed."""
-        delay = max(0, seconds - self._startup_seconds)
+        delay = max(0, seconds - self._startup_seconds[len(members)])
         time.sleep(delay)
         outage = delay + self._time_start(members)
         if abs(outage - seconds) > TOLERANCE_SECONDS:

@@ -32,8 +32,6 @@ class Step(NamedTuple):
 
 _MANUAL: Final = ("docs", "*.md")
 _TESTS: Final = ("tests", ".ci")
-# After a new allowance, a failed comparison only needs to judge its saved trials again.
-_NOT_IN_TRIALS: Final = (*_MANUAL, *_TESTS, "scripts/bench/client_faults/report.py")
 _CLIENTS: Final = (
     'make etcd client-faults ETCD="$PWD/build/etcd/bin/etcd" ETCD_V2=/usr/bin/etcd'
     ' ARGS="--results $RESULTS/trials {}"'
@@ -49,12 +47,12 @@ STEPS: Final = (
     Step("test-extended", "make test-extended"),
     Step("test-containers", "make test-containers", _TESTS),
     Step("safety-mutants", "make safety-mutants", (*_MANUAL, ".ci")),
-    Step("client-faults", _CLIENTS.format("--jobs 3"), _NOT_IN_TRIALS),
+    Step("client-faults", _CLIENTS.format("--jobs 3"), _MANUAL + _TESTS),
     # With TLS, three trials at a time would starve the clients on two cores.
     Step(
         "client-faults-tls",
         _CLIENTS.format("--jobs 2 --secure --rounds 1 --confirm 5"),
-        _NOT_IN_TRIALS,
+        _MANUAL + _TESTS,
     ),
 )
 

@@ -9,7 +9,7 @@ from scripts.bench import failover
 from scripts.bench.client_faults import command
 from scripts.bench.client_faults.libraries import Driver, DriverFailed, Library
 from scripts.bench.client_faults.outcomes import Observation, Outcome, Report, outcome_of
-from scripts.bench.client_faults.report import Cell, render, unexplained
+from scripts.bench.client_faults.report import ALLOWANCES, Cell, render, unexplained
 from scripts.bench.client_faults.trial import DISTURBED, Trial
 
 PERIOD = Observation(began=10, ended=30)
@@ -93,7 +93,7 @@ def test_watch_that_ends_on_both_servers_is_not_worse_in_a_longer_trial():
 def test_table_marks_and_explains_worse_cells():
     worse = Cell([Outcome(0.1, lost_leases=1)] * 2, [Outcome(5.2, failed_requests=3)] * 2)
     cells = {("kill", "Go"): worse, ("kill", "Node"): Cell([Outcome()], [])}
-    assert render(cells).splitlines() == [
+    assert render(cells, {}).splitlines() == [
         "| pyetcd / etcd | Wait in seconds | Lost leases | Worse on pyetcd |",
         "|---|---|---|---|",
         "| kill | 0 / not run | 2 / not run | Go |",
@@ -117,8 +117,8 @@ def test_table_marks_and_explains_worse_cells():
 )
 def test_explained_cell_is_still_marked_and_may_not_get_worse(library, ours, is_accepted):
     cells = {("quorum lost, 5 s", library): Cell([ours], [Outcome(pause=6)])}
-    assert (not unexplained(cells)) == is_accepted
-    assert "**" in render(cells)
+    assert (not unexplained(cells, ALLOWANCES)) == is_accepted
+    assert "**" in render(cells, ALLOWANCES)
 
 
 def test_driver_that_does_not_start_all_clients_is_an_error(tmp_path):
@@ -157,11 +157,12 @@ def compare(monkeypatch, tmp_path):
     return compare
 
 
-def test_failed_trial_fails_the_comparison_and_is_resumed(compare):
+def test_failed_trial_fails_the_comparison_and_is_resumed(compare, capsys):
     with pytest.raises(SystemExit, match="1"):
         compare(etcd={})
+    assert "Incomplete: 1 of 2 trials" in capsys.readouterr().out
     assert compare(pyetcd={}) == ["pyetcd"]
-    assert compare() == []
+    assert compare() == compare("--report", "--again") == []
     assert compare("--secure", pyetcd={}, etcd={}) == ["pyetcd", "etcd"]
 
 
@@ -172,13 +173,28 @@ def test_worse_cell_fails_the_comparison_until_it_is_repeated(compare):
 
 
 def test_only_a_fault_with_a_worse_cell_gets_more_rounds(compare):
-    assert len(compare("--confirm=3", pyetcd={}, etcd={})) == 2
+    three_faults = "--only=cut", "--confirm=3"
+    assert len(compare(*three_faults, pyetcd={}, etcd={})) == 6
     with pytest.raises(SystemExit, match="1"):
         compare("--again", pyetcd={"pause": 9}, etcd={})
-    assert len(compare("--confirm=3", pyetcd={}, etcd={})) == 4
-    assert compare("--confirm=3") == []
+    assert len(compare(*three_faults, pyetcd={}, etcd={})) == 4
+    assert compare(*three_faults) == []
+
+
+def test_later_rounds_count_until_they_are_repeated_too(compare):
     with pytest.raises(SystemExit, match="1"):
-        compare("--confirm=3", "--again", pyetcd={"pause": 9}, etcd={})
+        compare("--confirm=3", pyetcd={"pause": 9}, etcd={})
+    compare("--again", pyetcd={}, etcd={})
+    with pytest.raises(SystemExit, match="1"):
+        compare("--confirm=3")
+    assert len(compare("--confirm=3", "--again", pyetcd={}, etcd={})) == 2
+
+
+def test_allowance_for_passwords_does_not_apply_without_them(compare):
+    outcomes = {"pyetcd": {"ended_watches": 3}, "etcd": {"ended_watches": 1}}
+    assert len(compare("--only=quorum lost", "--secure", **outcomes)) == 2
+    with pytest.raises(SystemExit, match="1"):
+        compare("--only=quorum lost", **outcomes)
 
 
 @pytest.mark.parametrize(

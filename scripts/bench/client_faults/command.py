@@ -54,7 +54,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     add("--secure", action="store_true", help="use TLS and passwords")
     add("--rounds", type=positive, default=1, metavar="N", help="trials per fault and server")
-    add("--confirm", type=positive, default=1, metavar="N", help="rounds if a cell is worse")
+    add("--confirm", type=positive, default=1, metavar="N", help="total rounds if a cell is worse")
     add("--jobs", type=positive, default=1, metavar="N", help="trials that run at the same time")
     add("--results", type=Path, metavar="DIR", help="save trials here, and skip those that it has")
     add("--servers", nargs="+", choices=SERVERS, default=SERVERS, help="run only their trials")
@@ -69,39 +69,51 @@ def compare(faults: list[str], options: argparse.Namespace) -> bool:
     if not libraries:
         raise CannotRun("the chosen libraries do not work with --secure")
     allowances = SECURE_ALLOWANCES if options.secure else ALLOWANCES
-    cells = {
-        (fault, library.name): Cell([], [], library.is_patient)
-        for fault in faults
-        for library in libraries
-    }
-    planned = missing = 0
     with tempfile.TemporaryDirectory(prefix="failover-") as scratch:
         results = Path(options.results or scratch).resolve()
-        for first, last in (1, options.rounds), (options.rounds + 1, options.confirm):
-            trials = list(_plan(faults, range(first, last + 1), libraries, results, options))
-            _run_due(trials, libraries, options)
-            for trial in trials:
-                for name, outcome in trial.outcomes().items():
-                    cell = cells[trial.fault, name]
-                    (cell.pyetcd if trial.server == "pyetcd" else cell.etcd).append(outcome)
-            planned += len(trials)
-            missing += sum(not trial.outcomes() for trial in trials)
-            worse = [key for key, cell in cells.items() if unexplained({key: cell}, allowances)]
-            faults = sorted({fault for fault, _ in worse})
+        planned = list(_plan(faults, libraries, results, options))
+        if options.again and (repeated := _runnable(planned, options)):
+            _prepare(libraries)
+            # All at once, so that an interrupted repetition cannot mix old results with new ones.
+            for trial in repeated:
+                trial.discard()
+        trials = [trial for trial in planned if trial.round <= options.rounds]
+        _complete(trials, libraries, options)
+        later = [trial for trial in planned if trial.round > options.rounds]
+        # Saved rounds still count after the cell that caused them has received an allowance.
+        doubtful = {trial.fault for trial in later if trial.outcomes()}
+        for (fault, name), cell in _cells(trials).items():
+            if unexplained({(fault, name): cell}, allowances):
+                doubtful.add(fault)
+        confirming = [trial for trial in later if trial.fault in doubtful]
+        _complete(confirming, libraries, options)
+        trials += confirming
+        cells = _cells(trials)
+        missing = sum(not trial.outcomes() for trial in trials)
     print(render(cells, allowances))
     if missing:
-        print(f"- Incomplete: {missing} of {planned} trials have failed or were not run")
+        print(f"- Incomplete: {missing} of {len(trials)} trials have failed or were not run")
     return not missing and not unexplained(cells, allowances)
 
 
+def _cells(trials: list[Trial]) -> dict[tuple[str, str], Cell]:
+    cells = {
+        (trial.fault, name): Cell([], [], LIBRARIES[name].is_patient)
+        for trial in trials
+        for name in trial.libraries
+    }
+    for trial in trials:
+        for name, outcome in trial.outcomes().items():
+            cell = cells[trial.fault, name]
+            (cell.pyetcd if trial.server == "pyetcd" else cell.etcd).append(outcome)
+    return cells
+
+
 def _plan(
-    faults: list[str],
-    rounds: range,
-    libraries: list[Library],
-    results: Path,
-    options: argparse.Namespace,
+    faults: list[str], libraries: list[Library], results: Path, options: argparse.Namespace
 ) -> Iterator[Trial]:
-    """Yield the trials. The servers alternate, so that they meet the same load on the machine."""
+    """Yield all trials. The servers alternate, so that they meet the same load on the machine."""
+    rounds = range(1, max(options.rounds, options.confirm) + 1)
     commands = {
         "pyetcd": COMMAND,
         "etcd": [options.etcd] if options.etcd else [],
@@ -128,19 +140,16 @@ def _prepare(libraries: list[Library]) -> None:
         raise CannotRun("strace is not installed")
 
 
-def _run_due(trials: list[Trial], libraries: list[Library], options: argparse.Namespace) -> None:
-    due = [
-        trial
-        for trial in trials
-        if trial.command and trial.server in options.servers
-        if options.again or not trial.outcomes()
-    ]
-    if options.report or not due:
+def _runnable(trials: list[Trial], options: argparse.Namespace) -> list[Trial]:
+    servers = () if options.report else options.servers
+    return [trial for trial in trials if trial.command and trial.server in servers]
+
+
+def _complete(trials: list[Trial], libraries: list[Library], options: argparse.Namespace) -> None:
+    due = [trial for trial in _runnable(trials, options) if not trial.outcomes()]
+    if not due:
         return
     _prepare(libraries)
-    # All of them first, so that an interrupted repetition cannot mix old results with new ones.
-    for trial in due:
-        trial.discard()
     disturbed = _run(due, options.jobs)
     for _ in range(RETRIES):
         disturbed = _run(disturbed, jobs=1)
@@ -159,7 +168,7 @@ def _run(trials: list[Trial], jobs: int) -> list[Trial]:
     with ThreadPool(jobs) as pool:
         ended = pool.imap_unordered(run, range(len(trials)))
         for count, (trial, status, output) in enumerate(ended, start=1):
-            result = f"failed\n{output}" if status else "done"
+            result = {0: "done", DISTURBED: output.strip()}.get(status, f"failed\n{output}")
             print(f"[{count}/{len(trials)}] {trial.directory.name}: {result}", file=sys.stderr)
             if status == DISTURBED:
                 disturbed.append(trial)

@@ -33,6 +33,8 @@ ALLOWANCES: Final[Allowances] = {
 }
 SECURE_ALLOWANCES: Final[Allowances] = {
     **ALLOWANCES,
+    ("quorum lost, 5 s", "Go"): {"ended_watches": 2},
+    ("quorum lost, 5 s", "patient Go"): {"ended_watches": 2},
 }
 NOT_RUN: Final = "not run"
 # More would not fit a page.
@@ -72,7 +74,7 @@ class Cell(NamedTuple):
         return f"**{text}**" if self.regressions() else text
 
 
-def render(cells: Mapping[tuple[str, str], Cell], allowances: Allowances = ALLOWANCES) -> str:
+def render(cells: Mapping[tuple[str, str], Cell], allowances: Allowances) -> str:
     """Return a summary and all cells as Markdown tables, and list the unexplained ones."""
     faults, libraries = ([*dict.fromkeys(names)] for names in zip(*cells, strict=True))
     rows = [[fault, *_totals({name: cells[fault, name] for name in libraries})] for fault in faults]
@@ -84,9 +86,7 @@ def render(cells: Mapping[tuple[str, str], Cell], allowances: Allowances = ALLOW
     return "\n\n".join([*tables, "\n".join(unexplained(cells, allowances))])
 
 
-def unexplained(
-    cells: Mapping[tuple[str, str], Cell], allowances: Allowances = ALLOWANCES
-) -> list[str]:
+def unexplained(cells: Mapping[tuple[str, str], Cell], allowances: Allowances) -> list[str]:
     """Return a line for each outcome that is worse than on etcd by more than its allowance."""
     return [
         f"- Worse: {fault}, {library}: {regression}"

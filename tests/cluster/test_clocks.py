@@ -31,7 +31,7 @@ class Lease:
         answer = member.put(key, "v", ttl=TTL_SECONDS)
         assert answer.status == 201, answer
         waited = time.monotonic() - self.asked
-        assert TTL_SECONDS - waited <= answer.json()["node"].get("ttl", 0) <= TTL_SECONDS
+        assert TTL_SECONDS - waited <= answer.json()["node"]["ttl"] <= TTL_SECONDS
 
     def check(self, member: Member) -> None:
         """Wait until the key has expired, and check how long it has lived."""

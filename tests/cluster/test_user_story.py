@@ -70,8 +70,7 @@ def test_watch_sees_a_write_through_another_member(cluster):
 
 def test_key_expires_on_all_members_at_the_same_index(cluster):
     written = cluster.members[0].put("fleeting", "1", ttl=1).json()
-    # A response that is a second late has no TTL left to report.
-    assert "expiration" in written["node"]
+    assert written["node"]["ttl"] == 1
     for member in cluster.members:
         wait_for(
             lambda m=member: m.value("fleeting") is None, 10, f"the key to expire on {member.name}"

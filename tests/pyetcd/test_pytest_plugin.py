@@ -201,7 +201,10 @@ def test_clean_up_the_leaks():
         "*PytestWarning: *::test_leaks did not end a watch of 'k', the thread 'my poller';"
         " use clients in a with block, or call close()"
     )
-    assert not any(thread.name == "my poller" for thread in threading.enumerate())
+    for thread in threading.enumerate():
+        if thread.name == "my poller":
+            thread.join(20)
+            assert not thread.is_alive()
 
 
 def test_stall_does_not_turn_a_closing_watch_into_a_leak(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -151,7 +151,7 @@ test: $(TOOLS)
 		$(if $(SHUFFLE),-p random_order --random-order-seed=$(SHUFFLE))
 
 # `make -j3 test-slow` runs the parts at the same time. They wait more than they compute.
-SLOW_PARTS := $(addprefix test-slow-,cluster faults docs pyetcd backups clients sim scripts others)
+SLOW_PARTS := $(addprefix test-slow-,cluster faults docs pyetcd backups library clients sim scripts others)
 test-slow: $(SLOW_PARTS)
 -include .ci/slow-tests.mk
 

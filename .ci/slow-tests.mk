@@ -21,8 +21,11 @@ test-slow-pyetcd: $(TOOLS)
 test-slow-backups: $(TOOLS)
 	$(SLOW) $(addprefix tests/,$(BACKUPS))
 
+test-slow-library: $(TOOLS)
+	$(SLOW) tests/pyetcd/client
+
 test-slow-clients: $(TOOLS) $(PYTHON_ETCD3)
-	$(SLOW) $(addprefix tests/,$(CLIENTS))
+	$(SLOW) $(addprefix tests/,$(filter-out pyetcd/client,$(CLIENTS)))
 
 # These run in virtual time. CI gives them a low priority, hence the long timeout.
 SIMULATIONS := simulations scripts/sim raft/sim mutants

@@ -19,6 +19,7 @@ import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -26,6 +27,7 @@ from typing import TYPE_CHECKING, Final, NoReturn, Protocol, TypeVar
 
 from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.base.system import garbage, logs, process_log
+from pyetcd.base.system.cpus import usable_cpus
 from pyetcd.base.system.first_process import reap_orphans
 from pyetcd.base.system.memory import container_limit, keep_large_buffers, machine_memory
 from pyetcd.base.system.process import (
@@ -224,6 +226,8 @@ def _run_loop(program: Coroutine[None, None, int]) -> int:
         loop = asyncio.SelectorEventLoop()
     finally:
         asyncio_log.disabled = False
+    # This is asyncio's own formula, which would count all CPUs of a container's host.
+    loop.set_default_executor(ThreadPoolExecutor(min(32, usable_cpus() + 4), "asyncio"))
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         return runner.run(program)
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from setuptools.command.build_ext import build_ext
 
+from pyetcd.base.system.cpus import usable_cpus
 from scripts.compiler.modules import COMPILED
 
 
@@ -66,8 +67,7 @@ class ParallelBuild(build_ext):
     """Compiles the C files on all cores, where setuptools would use one core per extension."""
 
     def build_extensions(self):
-        cores = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else ()
-        self.parallel = len(cores) or os.cpu_count() or 1
+        self.parallel = usable_cpus()
         folders = {folder for module in self.extensions for folder in module.include_dirs}
         compiler = [
             *self.compiler.compiler_so,

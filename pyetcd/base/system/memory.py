@@ -5,8 +5,10 @@ import os
 import re
 import sys
 from collections.abc import Iterator
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Final
+
+from pyetcd.base.system import cgroups
 
 # cgroup v1 shows "no limit" as a number just below 2^63.
 _NO_LIMIT: Final = 1 << 62
@@ -33,25 +35,10 @@ def container_limit(root: Path = Path("/")) -> int | None:
 
 
 def _limit_files(root: Path) -> Iterator[Path]:
-    try:
-        lines = os.fsdecode((root / "proc/self/cgroup").read_bytes()).splitlines()
-    except OSError:
-        return  # not Linux
-    for line in lines:
-        controllers, _, group = line.partition(":")[2].partition(":")
-        if not controllers:
-            # Include memory.high, because being throttled above it is as bad as being killed.
-            mount, names = "sys/fs/cgroup", ["memory.max", "memory.high"]
-        elif "memory" in controllers.split(","):
-            mount, names = "sys/fs/cgroup/memory", ["memory.limit_in_bytes"]
-        else:
-            continue
-        # Without a cgroup namespace, `group` is a path on the host, but the container has only its
-        # own cgroup mounted, at the root. Walking up the ancestors eventually reaches that root.
-        path = PurePosixPath(group.lstrip("/"))
-        if ".." not in path.parts:
-            for ancestor in (path, *path.parents):
-                yield from (root / mount / ancestor / name for name in names)
+    for cgroup in cgroups.directories("memory", root):
+        # Include memory.high, because being throttled above it is as bad as being killed.
+        for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
+            yield cgroup / name
 
 
 def machine_memory(root: Path = Path("/")) -> int | None:

@@ -1,20 +1,25 @@
 """Hashes and checks passwords with bcrypt, as etcd does.
 
 A hash takes about 50 ms, so it is computed in a thread pool that leaves one CPU free. Results are
-delivered on the event loop.
+delivered on the event loop. Since etcd's Go client logs in for every stream, a password that has
+matched a stored hash is not hashed again. A wrong password always costs a whole hash.
 """
 
 import asyncio
 import ipaddress
-import os
+import secrets
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from hashlib import blake2b
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
 import bcrypt
 
-THREADS: Final = max(1, (os.cpu_count() or 1) - 1)
+from pyetcd.base.system.cpus import usable_cpus
+
+# How many verified passwords are remembered, which takes about a megabyte
+MAX_VERIFIED: Final = 10_000
 # The cost and prefix match etcd's. bcrypt uses only the first 72 bytes of a password.
 ROUNDS: Final = 10
 _PREFIX: Final = b"2a"
@@ -57,12 +62,13 @@ class Passwords(Protocol):
 class Bcrypt:
     """Computes hashes in threads. Requesters are served round-robin."""
 
-    def __init__(self, *, rounds: int = ROUNDS, threads: int = THREADS) -> None:
+    def __init__(self, *, rounds: int = ROUNDS, threads: int | None = None) -> None:
         self._rounds = rounds
-        self._threads = threads
-        self._pool = ThreadPoolExecutor(threads, thread_name_prefix="bcrypt")
+        self._threads = threads or max(1, usable_cpus() - 1)
+        self._pool = ThreadPoolExecutor(self._threads, thread_name_prefix="bcrypt")
         self._waiting = _Queue()
         self._running = 0
+        self._verified = _Verified()
 
     def hash(self, password: bytes, done: Callable[[str], None]) -> None:
         loop = asyncio.get_running_loop()
@@ -75,7 +81,11 @@ class Bcrypt:
         if stored == HASH_OF_NOBODY:
             # Use the configured cost, so that the check takes as long as for a real user.
             stored = stored.replace("$10$", f"${self._rounds:02}$")
-        check = _Check(password, stored, requester, done)
+        digest = self._verified.digest(password, stored)
+        if digest in self._verified:
+            self._verified.add(digest)
+            return asyncio.get_running_loop().call_soon(done, True).cancel
+        check = _Check(password, stored, digest, requester, done)
         self._waiting.add(check)
         self._start_next()
         return partial(self._waiting.remove, check)
@@ -83,6 +93,7 @@ class Bcrypt:
     def close(self) -> None:
         """Drop the waiting checks, and let the threads exit."""
         self._threads = 0
+        self._waiting = _Queue()
         self._pool.shutdown(wait=False)
 
     def _start_next(self) -> None:
@@ -95,13 +106,47 @@ class Bcrypt:
 
     def _finish(self, check: "_Check", checked: "asyncio.Future[bool]") -> None:
         self._running -= 1
+        if checked.result():
+            # Remember it even if the caller has given up, so that its next attempt succeeds.
+            self._verified.add(check.digest)
+            for equal in self._waiting.take_equal(check.digest):
+                asyncio.get_running_loop().call_soon(equal.done, True)
         self._start_next()
         check.done(checked.result())
+
+
+class _Verified:
+    """The pairs of password and stored hash that bcrypt has accepted, as digests with a secret key.
+
+    Callers pass the user's current hash, so an entry is never found again once the password has
+    changed or the user was deleted.
+    """
+
+    def __init__(self) -> None:
+        self._key = secrets.token_bytes(32)
+        # The least recently used comes first.
+        self._digests: dict[bytes, None] = {}
+
+    def digest(self, password: bytes, stored: str) -> bytes:
+        visible = password[:VISIBLE_BYTES]
+        pair = bytes([len(visible)]) + visible + stored.encode(errors="surrogatepass")
+        return blake2b(pair, key=self._key, digest_size=32).digest()
+
+    def __contains__(self, digest: bytes) -> bool:
+        return digest in self._digests
+
+    def add(self, digest: bytes) -> None:
+        """Add a digest, or mark it as recently used."""
+        self._digests.pop(digest, None)
+        self._digests[digest] = None
+        if len(self._digests) > MAX_VERIFIED:
+            del self._digests[next(iter(self._digests))]
 
 
 class _Check(NamedTuple):
     password: bytes
     stored: str
+    digest: bytes
     requester: Requester
     done: Callable[[bool], None]
 
@@ -115,10 +160,12 @@ class _Queue:
     def __init__(self) -> None:
         # The waiting checks, keyed by address and then by user. Empty dicts are removed.
         self._checks: dict[str, dict[str, dict[_Check, None]]] = {}
+        self._by_digest: dict[bytes, dict[_Check, None]] = {}
 
     def add(self, check: _Check) -> None:
         address, user = check.requester
         self._checks.setdefault(address, {}).setdefault(user, {})[check] = None
+        self._by_digest.setdefault(check.digest, {})[check] = None
 
     def remove(self, check: _Check) -> None:
         """Remove a check, unless it has already been taken."""
@@ -131,6 +178,16 @@ class _Queue:
                 del users[user]
             if not users:
                 del self._checks[address]
+            del self._by_digest[check.digest][check]
+            if not self._by_digest[check.digest]:
+                del self._by_digest[check.digest]
+
+    def take_equal(self, digest: bytes) -> list[_Check]:
+        """Remove and return all checks of one password against one hash."""
+        checks = list(self._by_digest.get(digest, ()))
+        for check in checks:
+            self.remove(check)
+        return checks
 
     def take(self) -> _Check | None:
         if not self._checks:

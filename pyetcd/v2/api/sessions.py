@@ -1,8 +1,8 @@
-"""Caches successful password checks as sessions.
+"""Maps the Authorization headers of v2 requests to their users' permissions.
 
-A password is verified once with bcrypt, which takes 50 ms in a thread. Later requests find the
-session by a keyed digest of their Authorization header. A session always reflects the user's
-current permissions, and is dropped when the password changes. Wrong passwords are never cached.
+The v2 API has no tokens, so the first request with a header counts as the login: `Passwords` checks
+it, and the audit log records it. Later requests find the session by a keyed digest of the header.
+A session always reflects the user's current permissions, and is dropped when the password changes.
 """
 
 import base64
@@ -21,8 +21,8 @@ from pyetcd.http import Handler, Request
 
 log = logging.getLogger(__name__)
 
-# The maximum number of sessions (a few megabytes in total). If a session is evicted, its client has
-# to wait for bcrypt again.
+# The maximum number of sessions (a few megabytes in total). If a session is evicted, its next
+# request counts as a new login.
 MAX_SESSIONS: Final = 10_000
 
 _SCHEME: Final = b"basic "

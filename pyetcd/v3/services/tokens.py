@@ -12,7 +12,7 @@ from pyetcd.protocol.v3_errors import INVALID_TOKEN, ONLY_PUBLIC_KEY, V3Error
 from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.commands import AddToken, RenewToken
-from pyetcd.v3.machine.users import V3Auth
+from pyetcd.v3.machine.users import MAX_TOKENS, V3Auth
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 
 # The fraction of the TTL that must elapse before a token is renewed. Tokens are not renewed on
@@ -21,6 +21,9 @@ _RENEWED_AFTER: Final = 0.1
 # How many verified tokens are cached. The cache exists because verifying a signature takes longer
 # than serving a request.
 _MAX_VERIFIED: Final = 10_000
+# From this many simple tokens on, the logins of a user share a recent one. Otherwise, a client that
+# logs in for every request would evict the tokens of all others within seconds.
+_SHARED_FROM: Final = MAX_TOKENS // 2
 
 
 class Identity(NamedTuple):
@@ -79,6 +82,9 @@ class SimpleTokens:
         self._ttl = min(ttl_seconds, MAX_TTL)
         # The digests of tokens with a renewal in flight
         self._renewing: set[bytes] = set()
+        # The token that each user's logins share, until the cluster time `_shared_until`
+        self._shared: dict[str, str] = {}
+        self._shared_until = 0
 
     def identify(self, token: str) -> Identity:
         digest = _digest(token)
@@ -97,12 +103,25 @@ class SimpleTokens:
         return "" if found is None else found.user
 
     def issue(self, user: str, done: Callable[[Result], None]) -> None:
+        if shared := self._shared_token(user):
+            done(shared)
+            return
         token = secrets.token_urlsafe()
 
         def on_added(result: Result) -> None:
+            if result is None and len(self._auth.tokens) >= _SHARED_FROM:
+                self._shared[user] = token
             done(token if result is None else result)
 
         self._server.propose(AddToken(_digest(token), user, self._ttl), on_added)
+
+    def _shared_token(self, user: str) -> str:
+        """Return a valid token with most of its TTL left, or "" if the login needs a new one."""
+        if (now := self._server.cluster_time()) >= self._shared_until:
+            self._shared.clear()
+            self._shared_until = now + int(_RENEWED_AFTER * self._ttl * NANOSECONDS)
+        token = self._shared.get(user, "")
+        return token if self.owner(token) == user else ""
 
 
 class JsonWebTokens:

@@ -1,6 +1,7 @@
 """Passwords are hashed as in etcd, in threads that clients share."""
 
 import asyncio
+import pickle
 import threading
 from collections.abc import Sequence
 from contextlib import closing
@@ -132,3 +133,69 @@ def test_requesters_are_equal_only_for_the_same_ipv4_address_or_ipv6_network():
     for address in chain(*machines):
         groups.setdefault(hash_and_requester("hash", address, "ann"), []).append(address)
     assert [*groups.values()] == machines
+
+
+class CountedBcrypt(Bcrypt):
+    """Records the passwords that it really hashes. In its fake hashes, "=p" matches "p"."""
+
+    def __init__(self, monkeypatch) -> None:
+        super().__init__(threads=1)
+        self.hashed: list[bytes] = []
+        monkeypatch.setattr(bcrypt, "checkpw", self._compare)
+
+    def _compare(self, password: bytes, stored: bytes) -> bool:
+        self.hashed.append(password)
+        return stored == b"=" + password
+
+    def begin(self, password: bytes, stored: str) -> asyncio.Future[bool]:
+        result = asyncio.get_running_loop().create_future()
+        self.check(password, stored, ("", ""), result.set_result)
+        assert not result.done()
+        return result
+
+
+@pytest.fixture
+def counted(monkeypatch):
+    with closing(CountedBcrypt(monkeypatch)) as passwords:
+        yield passwords
+
+
+@pytest.mark.asyncio
+async def test_right_password_is_hashed_once_and_a_wrong_one_every_time(counted):
+    for _ in range(2):
+        checks = [counted.begin(password, "=right") for password in [b"right", b"wrong"] * 3]
+        assert await asyncio.gather(*checks) == [True, False] * 3
+    assert counted.hashed == [b"right", *[b"wrong"] * 6]
+    assert b"right" not in pickle.dumps((counted._verified, counted._waiting))
+    assert not counted._waiting._by_digest
+
+
+@pytest.mark.asyncio
+async def test_verified_password_counts_only_for_the_same_hash(counted):
+    assert await counted.begin(b"old", "=old")
+    assert not await counted.begin(b"old", "=new")
+    assert not await counted.begin(b"old", hash_and_requester(None, "host:1", "deleted")[0])
+    assert not await counted.begin(b"ol", "d=old")
+
+
+@pytest.mark.asyncio
+async def test_abandoned_check_is_remembered_if_running_and_skipped_if_waiting(counted):
+    for password in "ab":
+        counted.check(password.encode(), f"={password}", ("", ""), lambda _: None)()
+    assert await counted.begin(b"c", "=c")
+    assert await counted.begin(b"a", "=a")
+    assert counted.hashed == [b"a", b"c"]
+
+
+@pytest.mark.asyncio
+async def test_least_recently_used_password_is_forgotten(counted, monkeypatch):
+    monkeypatch.setattr("pyetcd.base.passwords.MAX_VERIFIED", 2)
+    for password in "abacabb":
+        assert await counted.begin(password.encode(), f"={password}")
+    assert b"".join(counted.hashed) == b"abcb"
+
+
+@pytest.mark.parametrize(("cpus", "threads"), [(1, 1), (2, 1), (8, 7)])
+def test_threads_leave_one_of_the_usable_cpus_free(monkeypatch, cpus, threads):
+    monkeypatch.setattr("pyetcd.base.passwords.usable_cpus", lambda: cpus)
+    assert Bcrypt()._threads == threads

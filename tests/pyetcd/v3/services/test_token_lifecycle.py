@@ -13,6 +13,7 @@ from pyetcd.protocol.messages import auth_service as api
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.protocol.v3_errors import V3Error
+from pyetcd.v3.machine.commands import ChangePassword
 from pyetcd.v3.machine.users import MAX_NAME_BYTES, V3Auth
 from pyetcd.v3.services.tokens import SimpleTokens
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
@@ -132,6 +133,7 @@ def test_token_is_renewed_once_after_a_tenth_of_its_ttl_and_refused_after_all_of
     auth, issued, proposed = V3Auth(), [], []
     auth.add_user("alice", "hash")
     server = Mock(propose=lambda command, done: done(change_auth(auth, command)))
+    server.cluster_time = lambda: 0
     tokens = SimpleTokens(server, auth, ttl)
     tokens.issue("alice", issued.append)
     server.propose = lambda command, _: proposed.append(command)
@@ -152,3 +154,29 @@ def test_new_user_can_log_in_if_the_name_fits_and_the_options_allow_a_password()
         world.as_root(api.AuthUserAddRequest(letter * size, "pw", options[letter]))
         has_token = isinstance(authenticate(world.client, letter * size), str)
         assert has_token == (size == MAX_NAME_BYTES and letter != "c")
+
+
+@pytest.mark.sources_only("replaces the server of a member")
+def test_flood_of_logins_shares_a_token_instead_of_evicting_those_of_others(monkeypatch):
+    monkeypatch.setattr("pyetcd.v3.services.tokens._SHARED_FROM", 5)
+    auth = V3Auth()
+    server = Mock(propose=lambda command, done: done(change_auth(auth, command)))
+    server.cluster_time.return_value = 0
+    tokens = SimpleTokens(server, auth, 100)
+
+    def log_in(user: str, count: int) -> set[str]:
+        issued: list[str] = []
+        for _ in range(count):
+            tokens.issue(user, issued.append)
+        assert [tokens.owner(token) for token in issued] == [user] * count
+        return set(issued)
+
+    for user in "alice", "bob":
+        auth.add_user(user, "hash")
+    flood = log_in("alice", 20)
+    assert len(flood) == len(auth.tokens) == 5
+    assert len(log_in("bob", 3)) == 1
+    server.cluster_time.return_value = 10 * NANOSECONDS
+    assert len(log_in("alice", 3) - flood) == 1
+    change_auth(auth, ChangePassword("alice", "new"))
+    assert len(log_in("alice", 3)) == 3

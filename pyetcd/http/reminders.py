@@ -1,5 +1,6 @@
 """The callbacks that an HTTP/2 connection calls periodically for as long as it is open."""
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
@@ -16,20 +17,35 @@ class Reminders:
         self._interval = 0
         self._seconds = 0
 
-    def add(self, name: str, owner: str, seconds: int, callback: Callable[[str], None]) -> None:
-        """Add a callback. If its name is new, it replaces the other callbacks of its owner."""
-        if name in self.active:
-            return
+    def add(
+        self,
+        name: str,
+        owner: str,
+        seconds: int,
+        callback: Callable[[str], None],
+        *,
+        replaces: bool,
+    ) -> None:
+        """Add a callback. With `replaces`, a new name cancels the other callbacks of its owner."""
         owners = self._owners
         if name not in owners:
-            self.active = {key: kept for key, kept in self.active.items() if owners[key] != owner}
+            if replaces:
+                self.active = {
+                    key: kept for key, kept in self.active.items() if owners[key] != owner
+                }
             if len(owners) >= MAX_NAMES:
-                replaced = [key for key in owners if key not in self.active]
-                oldest = (replaced or list(owners))[0]
-                del owners[oldest]
-                self.active.pop(oldest, None)
+                self._evict()
             owners[name] = owner
         self.active[name], self._interval = callback, seconds
+
+    def _evict(self) -> None:
+        """Forget the oldest replaced name, or else the oldest of the owner who has the most."""
+        owners = self._owners
+        counts = Counter(owners.values())
+        replaced = [name for name in owners if name not in self.active]
+        evicted = replaced[0] if replaced else max(owners, key=lambda name: counts[owners[name]])
+        del owners[evicted]
+        self.active.pop(evicted, None)
 
     def count_second(self) -> None:
         """Advance the timer by one second, and call the callbacks when they are due."""

@@ -65,8 +65,8 @@ class Call(Client, Recipient, Protocol):
     def remind(self, name: str, owner: str, seconds: int, callback: Callable[[str], None]) -> None:
         """Call `callback(name)` at the given interval while the client is connected.
 
-        A name that is new to the connection cancels the other callbacks of its `owner`, until a
-        later call asks for one of them again. Only the first request of each call counts.
+        A name that is new to a Go client's connection cancels the other callbacks of its `owner`,
+        until a later call asks for one of them again. Only the first request of each call counts.
 
         Each connection keeps a limited number of these callbacks, and evicts the oldest. This
         method does nothing on the JSON gateway, because idle HTTP/1.1 connections are closed.

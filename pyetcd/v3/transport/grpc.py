@@ -45,6 +45,7 @@ from pyetcd.v3.transport.call import (
 )
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
+from pyetcd.v3.transport.login_errors import LOGIN_METHOD, is_go, login_error
 from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 
 # Messages up to this size are not charged separately: the fixed charge per request covers them.
@@ -190,7 +191,11 @@ class GrpcCall(Http2Stream):
     def remind(self, name: str, owner: str, seconds: int, callback: Callable[[str], None]) -> None:
         if not self._has_reminded:
             self._has_reminded = True
-            self.streams.reminders.add(name, owner, seconds, callback)
+            reminders = self.streams.reminders
+            if name not in reminders.active:
+                # Only Go is known to give each client its own connection; grpcio shares them.
+                replaces = is_go(self.metadata("user-agent"))
+                reminders.add(name, owner, seconds, callback, replaces=replaces)
 
     def send(self, message: Message) -> None:
         data = message.prefixed if isinstance(message, Encoded) else prefixed(message.encode())
@@ -249,6 +254,8 @@ class GrpcCall(Http2Stream):
         self.finish(_OK if self._has_sent_headers else _HEADERS + _OK)
 
     def fail(self, error: V3Error) -> None:
+        if self.method_name == LOGIN_METHOD:
+            error = login_error(error, self.metadata("user-agent"))
         self._count_end(error.code)
         self._cancel = None
         self.finish(self._trailers_for(error))

@@ -13,7 +13,8 @@ TTL_SECONDS = 60
 
 
 @pytest.mark.slow
-def test_current_token_stays_valid_while_its_connection_is_open() -> None:
+@pytest.mark.parametrize("agent", ["grpc-go/1.80.0", "grpc-python"])
+def test_open_connection_keeps_its_tokens_valid_unless_go_has_replaced_them(agent: str) -> None:
     with Server(f"--auth-token-ttl={TTL_SECONDS}") as server:
         server.enable_auth("secret")
         address = f"{server.host}:{server.port}"
@@ -30,15 +31,18 @@ def test_current_token_stays_valid_while_its_connection_is_open() -> None:
         def read(channel: grpc.Channel, token: str) -> None:
             callable_of(channel, "KV.Range")(RangeRequest(b"k"), metadata=[("token", token)])
 
-        with grpc.insecure_channel(address) as channel:
+        with grpc.insecure_channel(address, [("grpc.primary_user_agent", agent)]) as channel:
             login = AuthenticateRequest("root", "secret")
             tokens = [callable_of(channel, "Auth.Authenticate")(login).token for _ in range(2)]
             for token in tokens:
                 read(channel, token)
             pass_seconds(2 * TTL_SECONDS + 1)
             read(channel, tokens[1])
-            with pytest.raises(grpc.RpcError, match="invalid auth token"):
-                read(channel, tokens[0])
+            if agent == "grpc-python":
+                read(channel, tokens[0])  # It may belong to another client in the same process.
+            else:
+                with pytest.raises(grpc.RpcError, match="invalid auth token"):
+                    read(channel, tokens[0])
         wait_for(lambda: listener.connections == 0, 30, "the connection to be closed")
         pass_seconds(TTL_SECONDS + 2)
         with (

@@ -618,7 +618,7 @@ def test_open_stream_does_not_bring_back_a_reminder_that_was_replaced() -> None:
     (watch,), reminders = services.watches, connection.connection._streams.reminders
     watch.call.remind("old", "ann", 60, print)
     assert [*reminders.active] == ["old"]
-    reminders.add("new", "ann", 60, print)
+    reminders.add("new", "ann", 60, print, replaces=True)
     watch.call.remind("old", "ann", 60, print)
     assert [*reminders.active] == ["new"]
 

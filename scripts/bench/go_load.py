@@ -33,6 +33,12 @@ def running(program: Path, *arguments: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
+def ask(process: subprocess.Popen[str]) -> str:
+    """Send an empty line to a process, and wait for the line with its response."""
+    print(file=process.stdin, flush=True)
+    return _read_line(process)
+
+
 def result(process: subprocess.Popen[str]) -> str:
     """Close the input of a process, and wait for the line with its result."""
     assert process.stdin is not None

@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from pyetcd.client import Client
-from scripts.bench import fleet, go_load, go_requests
+from scripts.bench import fleet, go_load, go_requests, logins
 from scripts.bench.members import running_cluster
 from scripts.bench.table import Sizes
 from scripts.harness.processes import COMMAND
@@ -37,3 +37,17 @@ def test_each_row_of_requests_has_a_rate_and_a_cpu_time():
         figures = list(go_requests.measure(program, COMMAND, Sizes()))
     assert len(figures) == len(go_requests.ROWS)
     assert all(figure.value and figure.cpu_seconds for figure in figures)
+
+
+def test_services_with_passwords_count_a_lost_lease_and_register_again():
+    with go_load.built("logins") as program, running_cluster(COMMAND) as cluster:
+        [member] = cluster.members
+        logins.enable_auth(member, users=2)
+        with (
+            go_load.running(program, "-services=3", "-users=2", member.client_url) as services,
+            Client(member.client_url, user="root", password="root") as client,
+        ):
+            logins.require_calm(services)
+            client.lease_revoke(client.get_prefix("services/").kvs[0].lease)
+            assert logins.observe(services, 60)[:2] == (1, 0)
+            assert len(client.get_prefix("services/").kvs) == 3

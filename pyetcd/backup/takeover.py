@@ -7,6 +7,8 @@
    before its log, so from now on it exits without touching anything.
 4. etcd's other files are unlinked, the links become `etcd-original`, and the converted files move
    into place. After a crash, the takeover resumes at this step.
+5. A broken symbolic link replaces the notice. etcd cannot open that either, and a backup job that
+   copies etcd's database fails instead of saving the notice.
 
 Only files move, because the directories may be mount points. A separate log directory may be on
 another file system, so it has its own `.takeover` and `etcd-original`. If `member` is on another
@@ -51,6 +53,8 @@ log = logging.getLogger(logger_name(__name__))
 
 # Later releases must recognize this text.
 _NOTICE: Final = b"pyetcd has taken over this directory. Keep this file, which locks out etcd.\n"
+# The target is in a folder that does not exist, because etcd would otherwise create it.
+_NOTICE_TARGET: Final = Path("taken-over-by-pyetcd", "back-up-with-snapshot-save")
 _NEW_FILES: Final = f"{TAKEOVER}/new"
 _LINKS: Final = f"{TAKEOVER}/links"
 
@@ -99,6 +103,8 @@ class _Takeover:
                 raise self._missing_log()
             with lock_storage(storage, any_format=True):
                 self._finish()
+        if self._has_notice():
+            self._replace_notice()
 
     def _convert(self) -> None:
         for root in self._roots:
@@ -198,7 +204,26 @@ class _Takeover:
         )
         self._remove(TAKEOVER)
 
+    def _replace_notice(self) -> None:
+        link = self._database.with_name("db.link")
+        try:
+            link.unlink(missing_ok=True)
+            link.symlink_to(_NOTICE_TARGET)
+            link.replace(self._database)
+        except OSError as error:
+            # The notice still locks out etcd, and the next start tries again.
+            log.warning(
+                "%s no longer holds the data, so make sure that no backup job copies it; replacing"
+                " it with a symbolic link, which would make such a job fail, was not possible: %s",
+                self._database,
+                error.strerror,
+            )
+
     def _is_committed(self) -> bool:
+        is_link = self._database.is_symlink() and self._database.readlink() == _NOTICE_TARGET
+        return is_link or self._has_notice()
+
+    def _has_notice(self) -> bool:
         if not self._database.exists():
             return False
         with self._database.open("rb") as file:

@@ -88,8 +88,10 @@ def assert_converted(config: Config) -> None:
     found = store.range(RangeRequest(b"\0", b"\0")).kvs
     assert [(kv.key, kv.mod_revision) for kv in found] == [(b"logged", 3), (b"saved", 2)]
     assert store.revision == 3
-    notice = "pyetcd has taken over this directory. Keep this file, which locks out etcd.\n"
-    assert (config.member_dir / "snap" / "db").read_text() == notice
+    # etcd would create the file if it could.
+    for mode in ("rb", "ab"):
+        with pytest.raises(FileNotFoundError):
+            (config.member_dir / "snap" / "db").open(mode)
 
 
 def assert_refused(config: Config, reason: str, memory=MEMORY) -> None:
@@ -140,7 +142,8 @@ def test_takeover_continues_after_a_failure_at_any_step(
         before = digests(root)
         if not interrupt(config, step, error):
             break
-        is_locked_out = (config.member_dir / "snap" / "db").read_bytes().startswith(b"pyetcd")
+        database = config.member_dir / "snap" / "db"
+        is_locked_out = database.is_symlink() or database.read_bytes().startswith(b"pyetcd")
         assert is_locked_out or before.items() <= digests(root).items()
         assert all(map(is_private, root.rglob(".takeover")))
         outcomes.add(is_locked_out)
@@ -165,6 +168,18 @@ def test_flag_changes_nothing_without_data_of_etcd(tmp_path: Path, caplog, monke
     caplog.clear()
     take_over(config, MEMORY)
     assert (digests(tmp_path), caplog.text) == (converted, "")
+
+
+def test_notice_stays_until_a_start_can_replace_it_with_a_link(config: Config, caplog) -> None:
+    """Release 1.8 has left the same file."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "symlink", Mock(side_effect=OSError(errno.EPERM, "not permitted")))
+        take_over(config, MEMORY)
+    notice = "pyetcd has taken over this directory. Keep this file, which locks out etcd.\n"
+    assert (config.member_dir / "snap" / "db").read_text() == notice
+    assert "make sure that no backup job copies it" in caplog.text
+    take_over(replace(config, takes_over_data_dir=False), MEMORY)
+    assert_converted(config)
 
 
 def test_nothing_is_converted_without_the_flag(config: Config, tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from pyetcd.backup.backup import create_members, skip_past
 from pyetcd.backup.creating import Target, require_empty
 from pyetcd.backup.errors import BackupError
 from pyetcd.backup.evidence import NewestBackup
+from pyetcd.backup.forecast import RESTART_SERVICES
 from pyetcd.base.parsers.backup_location import S3Url
 from pyetcd.base.parsers.moment import show_with_offset
 from pyetcd.base.system.logs import NOTICE
@@ -79,5 +80,5 @@ def restore_newest(
     )
     text = "restored the data as of %s, revision %d; any later writes are lost"
     log.log(NOTICE, text, show_with_offset(restored.time), revision)
-    for remark in summary.access_remarks:
+    for remark in (RESTART_SERVICES, *summary.access_remarks):
         log.log(NOTICE, "%s", remark)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.backup.forecast import NO_EVIDENCE
+from pyetcd.backup.forecast import NO_EVIDENCE, RESTART_SERVICES
 from pyetcd.ctl.restore import USUAL_FLAGS
 from scripts.harness.processes import OTHER_SERVER, Cluster
 
@@ -50,7 +50,10 @@ def test_saved_snapshot_is_restored_to_three_members(tmp_path: Path) -> None:
     initial_cluster = ",".join(f"{member.name}={member.peer_url}" for member in new.members)
     flags = ["--initial-cluster", initial_cluster, "--initial-cluster-token", "test"]
     restored = ctl("snapshot", "restore", "file", *flags, "--data-dir", "new", cwd=tmp_path)
-    assert (restored.returncode, restored.stderr) == (0, f"{USUAL_FLAGS}\n{NO_EVIDENCE}\n")
+    assert (restored.returncode, restored.stderr) == (
+        0,
+        f"{USUAL_FLAGS}\n{RESTART_SERVICES}\n{NO_EVIDENCE}\n",
+    )
     assert restored.stdout.count("of cluster") == 3
     with new:
         assert new.members[0].value("a") == "1"

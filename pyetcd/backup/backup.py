@@ -263,8 +263,6 @@ def create_members(
         v3.store.skip_to(v3.revision + skipped_revisions)
     else:
         ancestry = ancestry._replace(is_move=True)
-        # Answer watches in the same way, whether the data came from a directory or from a file.
-        v3.store.deletions.forget_before(v3.store.compact_revision)
     summary = replace(summarize(v2, v3), revision=revision, remarks=remarks)
     summary = replace(summary, access_remarks=secure_restored(v2, v3, skipped_revisions))
     _create(last, v2, v3, ancestry, members, progress)

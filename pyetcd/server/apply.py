@@ -29,7 +29,9 @@ from pyetcd.server.branches.revision_floor import (
 from pyetcd.server.chunks import join, split
 from pyetcd.server.cluster.membership import Member, Membership, MembershipError
 from pyetcd.server.commands import (
+    AUTOMATIC_USER,
     DECLARED,
+    USERS_VERSION,
     AddLearner,
     AddMember,
     BadCommand,
@@ -408,7 +410,22 @@ class Applier:
     def check_version(self, command: Command, user: str = "") -> None:
         """Raise ValueError unless all members understand this command when `user` sends it."""
         besides = command.replaced_id if isinstance(command, ReplaceMember) else 0
-        self.cluster.check_command_version(version_of(command, user), besides=besides)
+        version = version_of(command, "" if self.can_carry(user) else user)
+        self.cluster.check_command_version(version, besides=besides)
+
+    def can_carry(self, user: str) -> bool:
+        """Return whether a command may name this user, which release 1.0 does not understand.
+
+        A moved cluster may have to compact before all its members have published their versions.
+        Without its user, that compaction would cancel idle watches, so it assumes that the unknown
+        versions are recent.
+        """
+        if self.cluster.command_version >= USERS_VERSION:
+            return True
+        members = self.cluster.members.values()
+        return user == AUTOMATIC_USER and not any(
+            0 < member.command_version < USERS_VERSION for member in members
+        )
 
     # ------------------------------------------------------------------------ internal commands
 

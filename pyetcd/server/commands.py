@@ -52,6 +52,8 @@ COMMAND_VERSION: Final = 3
 
 # The first command version in which commands carry their user
 USERS_VERSION: Final = 2
+# The user of a command that must be recognizable as a member's own decision
+AUTOMATIC_USER: Final = "(automatic)"
 
 DECLARED: Final[dict[type[Command], CommandRow]] = {}
 # For each command number, the types in the encoded array and a constructor that takes the fields

@@ -26,7 +26,6 @@ from pyetcd.server.cluster_clock import ClusterClock
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     DECLARED,
-    USERS_VERSION,
     Command,
     Publish,
     ReportDigest,
@@ -361,7 +360,7 @@ class MemberServer:
                 # and is rejected when applied, unless another member has cleared the alarm by then.
                 budget.refusal(size, client)
         auth_revision = self.applier.auth_revision(command)
-        if user and self.cluster.command_version < USERS_VERSION:
+        if user and not self.applier.can_carry(user):
             user = ""
         self.pending.propose(command, done, auth_revision, last_sweep, client, user, size)
 

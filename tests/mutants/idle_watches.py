@@ -4,8 +4,9 @@ from typing import Any
 
 import pytest
 
+from pyetcd.v3.machine import deletion_records, state
 from pyetcd.v3.store import RangeWatcher, Store, resumption, store
-from pyetcd.v3.store.deletions import Deletions
+from pyetcd.v3.store.deletions import Deletions, Span
 from raft.lab.mutants.mutant import mutant
 from tests.mutants.simulations import IDLE_WATCHES
 
@@ -13,24 +14,36 @@ from tests.mutants.simulations import IDLE_WATCHES
 @mutant(IDLE_WATCHES)
 def resume_despite_a_compacted_put(patch: pytest.MonkeyPatch) -> None:
     """A watch does not resume if one of its keys was written."""
-    patch.setattr(resumption, "_version_at", lambda *_: (None, 0))
+    patch.setattr(resumption, "_changes_at_start", lambda *_: ([], 0))
 
 
 @mutant(IDLE_WATCHES)
 def resume_despite_a_compacted_deletion(patch: pytest.MonkeyPatch) -> None:
     """A watch does not resume if one of its keys was deleted."""
-    patch.setattr(Deletions, "add", lambda *_: None)
+    patch.setattr(Deletions, "record", lambda *_: None)
 
 
 @mutant(IDLE_WATCHES)
 def overlook_a_deletion_in_the_start_revision(patch: pytest.MonkeyPatch) -> None:
     """The proof includes the revision at which a watch starts."""
-    may_include = Deletions.may_include
+    find = Deletions.find
 
-    def broken(summary: Deletions, key: bytes, range_end: bytes, since: int) -> bool:
-        return may_include(summary, key, range_end, since + 1)
+    def broken(summary: Deletions, key: bytes, range_end: bytes, since: int) -> list[Span]:
+        return find(summary, key, range_end, since + 1)
 
-    patch.setattr(Deletions, "may_include", broken)
+    patch.setattr(Deletions, "find", broken)
+
+
+@mutant(IDLE_WATCHES)
+def cancel_for_a_change_in_the_start_revision(patch: pytest.MonkeyPatch) -> None:
+    """A watch resumes at the revision in which the Go client has created it."""
+    patch.setattr(resumption, "MAX_REBUILT_EVENTS", 0)
+
+
+@mutant(IDLE_WATCHES)
+def cancel_idle_watches_after_a_restart(patch: pytest.MonkeyPatch) -> None:
+    """A snapshot carries the proof that a watch has missed nothing."""
+    patch.setattr(state, "encode_deletions", lambda *_: iter(()))
 
 
 @mutant(IDLE_WATCHES)
@@ -48,20 +61,20 @@ def prove_only_the_first_page_of_a_range(patch: pytest.MonkeyPatch) -> None:
 @mutant(IDLE_WATCHES)
 def date_merged_deletions_by_the_first_key(patch: pytest.MonkeyPatch) -> None:
     """A merged span has the revision of its newest deletion."""
-    join = Deletions._join
+    absorb = Span.absorb
 
-    def broken(summary: Deletions, start: int, end: int) -> None:
-        revision = summary._revisions[start]
-        join(summary, start, end)
-        summary._revisions[start] = revision
+    def broken(span: Span, other: Span) -> None:
+        if other.first > span.last:
+            other.deleted_at = other.written_at = 0
+        absorb(span, other)
 
-    patch.setattr(Deletions, "_join", broken)
+    patch.setattr(Span, "absorb", broken)
 
 
 @mutant(IDLE_WATCHES)
 def restore_a_snapshot_without_its_deletions(patch: pytest.MonkeyPatch) -> None:
     """A member that has restarted still knows the compacted deletions."""
-    patch.setattr(Deletions, "decode", lambda first_revision, _: Deletions(first_revision))
+    patch.setattr(deletion_records, "_with_details", lambda *_: Span(b"", b"", 0, 0, set()))
 
 
 @mutant(IDLE_WATCHES)

@@ -6,9 +6,11 @@ Put, DeleteRange and Txn need no class here, because the request itself is the c
 
 from typing import Final, NamedTuple
 
+from pyetcd.server.commands import AUTOMATIC_USER
+
 # The user of a `Compact` that no client has requested. Earlier releases ignore that user, whereas
 # they would reject a new field or command.
-AUTOMATIC: Final = "(automatic)"
+AUTOMATIC: Final = AUTOMATIC_USER
 
 
 class Compact(NamedTuple):

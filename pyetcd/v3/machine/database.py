@@ -11,6 +11,9 @@
              member IDs in hexadecimal; the value for a current member is JSON
     pyetcd   state that etcd cannot represent, keyed by position (8 bytes): first an `Extra`, then
              the state of the v2 API. etcd and its tools ignore this bucket.
+    pyetcdDeletions
+             after an automatic compaction, keyed by position: the compacted revision (8 bytes),
+             then the records of `deletion_records.py`. Releases up to 1.8 ignore it too.
 
 Numbers in keys are big-endian.
 """
@@ -39,9 +42,11 @@ from pyetcd.protocol.messages.wire import read_text
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.snapshot_head import SNAPSHOT_FORMAT
 from pyetcd.server.tables import Table
+from pyetcd.v3.machine.deletion_records import DeletionsDecoder, encode_deletions
 from pyetcd.v3.machine.loading import Trimmer
 from pyetcd.v3.machine.users import Permission, User, V3Auth
 from pyetcd.v3.store import FrozenStore, Store
+from pyetcd.v3.store.deletions import Deletions
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS, Lease
 from pyetcd.v3.store.snapshot import Decoder
 from pyetcd.v3.store.version import Version
@@ -50,6 +55,7 @@ from raft import UnknownFormat
 
 # The bucket for state that etcd's format cannot represent
 EXTRA: Final = b"pyetcd"
+_DELETIONS: Final = b"pyetcdDeletions"
 _REVISION: Final = Struct(">QcQ")
 _NUMBER: Final = Struct(">Q")
 _LEASE_ID: Final = Struct(">q")
@@ -153,6 +159,7 @@ class DatabaseFile:
 
         The frozen store may then be released, as this object has its own list of the key versions.
         """
+        yield from self._add_deletions()
         for count, _ in enumerate(self._sort(), start=1):
             if count % _STEPS_PER_COLLECTION == 0:
                 gc.collect(1)
@@ -162,6 +169,16 @@ class DatabaseFile:
     def chunks(self) -> Iterator[bytes]:
         """Yield the contents of the file, once. `prepare` must have run to completion."""
         return self._writer.chunks()
+
+    def _add_deletions(self) -> Iterator[None]:
+        store, records = self._store, []
+        for chunk in encode_deletions(store.deletions, store.live_history, store.compact_revision):
+            if chunk:
+                records.append(chunk)
+            yield
+        if records:
+            pieces = [_NUMBER.pack(store.compact_revision), *records]
+            self.add_bucket(_DELETIONS, partial(numbered_rows, pieces))
 
     def _sort(self) -> Iterator[None]:
         # Sort in batches and then merge them, so that no single step takes long.
@@ -356,10 +373,10 @@ def read_store(
     Unless `keeps_history` is set, the store is compacted at its last revision, which saves memory.
     A lease without a recorded expiration gets its full TTL, counted from the cluster time `now`.
     """
-    decoder = Decoder()
-    last = decoder.revision = read_revision(database)
+    last = read_revision(database)
     compacted = read_compact_revision(database) if keeps_history else last
-    decoder.compact_revision = compacted
+    decoder = Decoder(_read_deletions(database, compacted))
+    decoder.begin(last, compacted)
     newest, history = decoder.newest, decoder.history
     for version in _read_versions(database):
         if version.mod_revision >= compacted:
@@ -380,6 +397,17 @@ def read_store(
         if version.lease not in decoder.leases:
             version.lease = 0
     return finish(Store.from_decoder(decoder))
+
+
+def _read_deletions(database: Database, compact_revision: int) -> Deletions | None:
+    """Return the summary of the deletions before a revision, if the file has one."""
+    pieces = (piece for _, piece in database.rows(_DELETIONS))
+    summary = DeletionsDecoder()
+    # etcd keeps the bucket when it continues from the file, even if it compacts further.
+    if _read_number(next(pieces, b"")) == compact_revision:
+        for piece in pieces:
+            summary.take(msgpack.unpackb(piece))
+    return summary.deletions
 
 
 def _read_leases(database: Database, now: int, expirations: Mapping[int, int]) -> dict[int, Lease]:

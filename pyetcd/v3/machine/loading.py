@@ -75,10 +75,8 @@ class Trimmer:
         self._measured -= count
 
     def _discard(self, decoder: Decoder, version: Version) -> None:
-        """Free what a change has replaced, as `Store.discard` does."""
-        freed, previous = 0, version.previous
-        if previous is not None:
-            freed, version.previous = previous.size, None
+        previous = decoder.deletions.discard(version)
+        freed = 0 if previous is None else previous.size
         if version.is_deletion and decoder.newest[version.key] is version:
             del decoder.newest[version.key]
             freed += version.size

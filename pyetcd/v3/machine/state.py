@@ -21,6 +21,7 @@ from pyetcd.server.memory.readers import Pin
 from pyetcd.v3.machine import commands
 from pyetcd.v3.machine.alarms import Alarm, check_alarms, decode_alarms, encode_alarms
 from pyetcd.v3.machine.compaction_times import CompactionTimes
+from pyetcd.v3.machine.deletion_records import DeletionsDecoder, encode_deletions
 from pyetcd.v3.machine.loading import Trimmer
 from pyetcd.v3.machine.past import Reversion
 from pyetcd.v3.machine.permissions import may_change_lease
@@ -34,7 +35,6 @@ from pyetcd.v3.machine.requests import (
 from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.machine.users import BadAuth, V3Auth, name_size, permission_size
 from pyetcd.v3.store import Store
-from pyetcd.v3.store.deletions import Deletions
 from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL
 from pyetcd.v3.store.version import OVERHEAD_BYTES
 
@@ -184,30 +184,15 @@ class V3State:
 
     def capture(self) -> Iterator[bytes]:
         times, alarms = self.revision_times.capture(), [encode_alarms(self.alarms)]
-        return chain(
-            self._capture_deletions(), times, self.auth.capture(), alarms, self.store.capture()
-        )
-
-    def _capture_deletions(self) -> Iterator[bytes]:
-        """Return the chunks that let a restored store resume the watches that this one can.
-
-        Releases up to 1.4 take the record for a list of users, which the revision times that follow
-        then overwrite. So it is omitted until there are such times.
-        """
         store = self.store
-        is_empty = store.deletions.first_revision >= store.compact_revision
-        if is_empty or self.revision_times.offset is None:
-            return iter(())
-        return map(_encode_deletions, store.capture_deletions())
+        deletions = encode_deletions(store.deletions, store.history, store.compact_revision)
+        return chain(deletions, times, self.auth.capture(), alarms, store.capture())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
-        times = RevisionTimes()
+        summary, times = DeletionsDecoder(), RevisionTimes()
         try:
             value = _unpack_next(chunks)
-            deletions = _decode_deletions(value)
-            if deletions is not None:
-                value = _unpack_next(chunks)
-            while times.take(value):
+            while summary.take(value) or times.take(value):
                 yield
                 value = _unpack_next(chunks)
         except (ValueError, TypeError, msgpack.UnpackException) as error:
@@ -215,12 +200,10 @@ class V3State:
         auth = V3Auth.decode(value)
         alarms = decode_alarms(next(chunks, b""))
         trimmer, self.trimmer = self.trimmer, None
-        store = yield from Store.restore_in_steps(chunks, trimmer.trim if trimmer else None)
+        trim = trimmer.trim if trimmer else None
+        store = yield from Store.restore_in_steps(chunks, trim, summary.deletions)
         if trimmer is not None and trimmer.revision:
-            # The saved summary lacks the deletions that were just dropped, so it is not used.
             times.compact(trimmer.revision)
-        elif deletions is not None:
-            store.deletions = deletions
         times.drop_sampled_times(store.compact_revision)
 
         def install() -> None:
@@ -236,22 +219,6 @@ class V3State:
 
 def _unpack_next(chunks: Iterator[bytes]) -> object:
     return msgpack.unpackb(next(filter(None, chunks), b""), unicode_errors="surrogateescape")
-
-
-def _encode_deletions(deletions: Deletions | None) -> bytes:
-    if deletions is None:
-        return b""
-    packed: bytes = msgpack.packb(("times", (), (("deletions", *deletions.encode()),)))
-    return packed
-
-
-def _decode_deletions(value: object) -> Deletions | None:
-    """Decode a record, or return None if it is of another kind. Raises ValueError if malformed."""
-    match value:
-        case ["times", [], [["deletions", int(first_revision), [*spans]]]]:
-            return Deletions.decode(first_revision, spans)
-        case _:
-            return None
 
 
 # ----------------------------------------------------------------------------------------- commands

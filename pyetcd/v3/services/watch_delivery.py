@@ -26,6 +26,7 @@ from pyetcd.v3.services.service import Service
 from pyetcd.v3.services.slow_readers import pin_events
 from pyetcd.v3.services.watch_events import Events, SharedResponses
 from pyetcd.v3.store import KeyChange, RangeWatcher
+from pyetcd.v3.store.resumption import MAX_REBUILT_EVENTS
 from pyetcd.v3.transport.call import Call
 
 # The number of past changes that a watch examines per step
@@ -173,6 +174,8 @@ class Delivery:
         """Reserve memory if the watch's next revision is large. Return whether it can proceed."""
         if self._reservation is None:
             count = self.service.store.count_changes(watch.next_revision)
+            if watch.is_rebuilding:
+                count = MAX_REBUILT_EVENTS
             if count <= HISTORY_LIMIT:
                 return True
             # The watch will finish quickly if it matches none of these changes, so set `is_short`
@@ -234,6 +237,9 @@ class OneWatch:
             self._is_ready,
             owner.crash,
         )
+        self._watcher.wants_puts = self._events.have_puts
+        self._watcher.wants_deletions = self._events.have_deletions
+        self._watcher.wants_prev_kv = request.prev_kv
         # Whether a large response is being sent, after which the watch must catch up again
         self.is_sending = False
         self._is_stopped = False
@@ -248,7 +254,12 @@ class OneWatch:
     @property
     def is_within_revision(self) -> bool:
         """Whether the watch has examined some, but not all, of the changes in `next_revision`."""
-        return self._watcher.examined > 0
+        return self._watcher.examined > 0 or bool(self._watcher.received)
+
+    @property
+    def is_rebuilding(self) -> bool:
+        """Whether the watch is collecting the events of a compacted revision in several steps."""
+        return self._watcher.proven is not None and bool(self._watcher.received)
 
     @property
     def next_revision(self) -> int:

@@ -61,9 +61,9 @@ class Events:
     def __init__(self, watch_id: int, request: WatchCreateRequest, max_request_bytes: int) -> None:
         self._id = watch_id
         self.with_prev_kv = request.prev_kv
-        self._have_puts = FilterType.NOPUT not in request.filters
-        self._have_deletions = FilterType.NODELETE not in request.filters
-        self.are_filtered = not (self._have_puts and self._have_deletions)
+        self.have_puts = FilterType.NOPUT not in request.filters
+        self.have_deletions = FilterType.NODELETE not in request.filters
+        self.are_filtered = not (self.have_puts and self.have_deletions)
         # The size at which a response is split into fragments, or 0 if it never is
         self._fragment_bytes = 0
         if request.fragment:
@@ -75,7 +75,7 @@ class Events:
         return kept if len(kept) < len(changes) else changes
 
     def _passes(self, change: KeyChange) -> bool:
-        return self._have_deletions if change.is_deletion else self._have_puts
+        return self.have_deletions if change.is_deletion else self.have_puts
 
     def are_large(self, changes: list[KeyChange], limit: int) -> bool:
         """Return whether the changes exceed one page of keys or `limit` bytes."""

@@ -1,110 +1,180 @@
 """A bounded summary of the deletions that automatic compactions have discarded."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
-from itertools import compress
-from typing import Any, Final
+from typing import Final
 
 from pyetcd.base.step_size import StepSize
 from pyetcd.v3.store.keys import common_prefix
-from pyetcd.v3.store.snapshot import CorruptSnapshot
 from pyetcd.v3.store.version import Version
 
-# Spans are merged down to this number once there are twice as many.
-_MERGED_SPANS: Final[StepSize] = 1024
-# A prefix is crowded if more than this many spans start with it.
-_CROWD: Final[StepSize] = 32
-# Keys are truncated to this length, which keeps the summary below 1 MB.
+# A prefix is crowded if more than this many spans start with it. Spans are merged once there are
+# four times as many in all.
+_CROWD: Final[StepSize] = 512
+# The bounds of a span are truncated to this length.
 _KEY_BYTES: Final = 128
+# The limit on the memory for `Span.keys` in all spans, and what a key takes besides its length
+_LISTED_BYTES: Final = 1 << 20
+_OVERHEAD_BYTES: Final = 100
+# The least `_closeness` of two keys in the same folder
+_ONE_FOLDER: Final = 1 << 16
+
+
+class Span:
+    """What is known about the deleted keys from `first` to `last`, inclusive."""
+
+    __slots__ = ("deleted_at", "first", "keys", "last", "size", "written_at")
+
+    def __init__(
+        self, first: bytes, last: bytes, deleted_at: int, written_at: int, keys: set[bytes]
+    ) -> None:
+        self.first = first
+        self.last = last
+        # None of the keys was deleted, or had been put, after these revisions.
+        self.deleted_at = deleted_at
+        self.written_at = written_at
+        # All keys that revision `deleted_at` has deleted, or none if they are unknown
+        self.keys = keys
+        self.size = 0
+        for key in keys:
+            self.size += _OVERHEAD_BYTES + len(key)
+
+    def absorb(self, other: "Span") -> None:
+        """Also cover a span that starts no earlier, which must not be used afterwards."""
+        self.last = max(self.last, other.last)
+        self.written_at = max(self.written_at, other.written_at)
+        if other.deleted_at > self.deleted_at:
+            self.deleted_at, self.keys, self.size = other.deleted_at, other.keys, other.size
+        elif other.deleted_at == self.deleted_at:
+            if not self.keys or not other.keys:
+                self.forget_keys()
+            elif not other.keys <= self.keys:
+                self.keys |= other.keys
+                self.size += other.size
+
+    def forget_keys(self) -> None:
+        self.keys, self.size = set(), 0
 
 
 class Deletions:
     """Tells in which ranges a key may have been deleted. It can only err by reporting too much.
 
-    The summary consists of spans, each with a first and a last key, and the newest revision that
-    deleted a key within it. It is not replicated state: members may differ in what they can prove.
+    The summary is not replicated state: members may differ in what they can prove.
 
     Invariants:
     1. The spans are sorted and do not overlap.
-    2. Each discarded deletion since `first_revision` lies in a span whose revision is no lower.
+    2. Each discarded deletion since `first_revision` lies in a span.
     """
 
-    def __init__(self, first_revision: int) -> None:
+    def __init__(
+        self, first_revision: int, spans: list[Span] | None = None, recreated_at: int = 0
+    ) -> None:
         # Nothing is known about earlier revisions.
         self.first_revision = first_revision
+        # No later revision has deleted a key and put it again, which only rare transactions do.
+        self.recreated_at = recreated_at
+        self.spans: list[Span] = []
         self._firsts: list[bytes] = []
-        self._lasts: list[bytes] = []
-        self._revisions: list[int] = []
+        self._listed_bytes = 0
+        self._set_spans(spans or [])
 
-    def add(self, deletion: Version) -> None:
-        key, revision = deletion.key, deletion.mod_revision
+    def _set_spans(self, spans: list[Span]) -> None:
+        self.spans = spans
+        self._firsts = [span.first for span in spans]
+        self._listed_bytes = sum([span.size for span in spans])
+
+    def discard(self, change: Version) -> Version | None:
+        """Record a compacted change, and detach and return the version that it has replaced.
+
+        This is the only way in which history is freed, whether a store is serving or loading.
+        """
+        self.record(change)
+        previous, change.previous = change.previous, None
+        return previous
+
+    def record(self, change: Version) -> None:
+        """Remember what the store will no longer show of a change. Repeating this is harmless."""
+        revision, previous = change.mod_revision, change.previous
         if revision < self.first_revision:
             return
-        if len(key) > _KEY_BYTES:
-            key = key[:_KEY_BYTES]
-        at: int = bisect_right(self._firsts, key)
-        if at and key <= self._lasts[at - 1]:
-            if revision > self._revisions[at - 1]:
-                self._revisions[at - 1] = revision
-            return
-        self._firsts.insert(at, key)
-        self._lasts.insert(at, key)
-        self._revisions.insert(at, revision)
-        if len(self._firsts) >= 2 * _MERGED_SPANS:
-            while len(self._firsts) > _MERGED_SPANS:
-                self._merge()
+        # Snapshots omit the versions that their oldest revision has replaced.
+        replaced_at = revision - 1 if previous is None else previous.mod_revision
+        if change.is_deletion:
+            bound = change.key[:_KEY_BYTES]
+            self._add(Span(bound, bound, revision, replaced_at, {change.key}))
+        elif replaced_at == revision:
+            self.recreated_at = max(self.recreated_at, revision)
+
+    def _add(self, added: Span) -> None:
+        at: int = bisect_right(self._firsts, added.first)
+        if at and added.first <= self.spans[at - 1].last:
+            span = self.spans[at - 1]
+            self._listed_bytes -= span.size
+            span.absorb(added)
+        else:
+            span = added
+            self.spans.insert(at, span)
+            self._firsts.insert(at, span.first)
+        self._listed_bytes += span.size
+        if len(self.spans) >= 4 * _CROWD:
+            self._merge()
+        if self._listed_bytes > _LISTED_BYTES:
+            self._forget_largest_lists()
 
     def _merge(self) -> None:
-        """Join the spans of the most crowded prefixes, which leaves quiet folders uncovered."""
-        crowds = _crowds(self._firsts, 0, len(self._firsts))
-        crowds.sort(key=lambda crowd: crowd[1] - crowd[0])
-        chosen: list[tuple[int, int]] = []
-        excess = len(self._firsts) - _MERGED_SPANS
-        while crowds and excess > 0:
-            start, end = crowds.pop()
-            chosen.append((start, end))
-            excess -= end - start - 1
-        for start, end in sorted(chosen, reverse=True):
-            self._join(start, end)
+        """Merge the closest spans of the most crowded prefix, and leave other prefixes alone."""
+        spans = self.spans
+        crowds = _crowds(self._firsts, 0, len(spans))
+        start, end = max(crowds, key=lambda crowd: crowd[1] - crowd[0])
+        closeness = [
+            _closeness(spans[at].first, spans[at + 1].last) for at in range(start, end - 1)
+        ]
+        gaps = sorted(range(len(closeness)), key=closeness.__getitem__)
+        # Merging within a folder does little harm, so do more of it at once.
+        quarter = len(gaps) // 4
+        kept = quarter if closeness[gaps[quarter]] >= _ONE_FOLDER else 3 * quarter
+        open_gaps = set(gaps[:kept])
+        merged = spans[: start + 1]
+        for gap, span in enumerate(spans[start + 1 : end]):
+            if gap in open_gaps:
+                merged.append(span)
+            else:
+                merged[-1].absorb(span)
+        self._set_spans(merged + spans[end:])
 
-    def _join(self, start: int, end: int) -> None:
-        del self._firsts[start + 1 : end]
-        del self._lasts[start : end - 1]
-        self._revisions[start:end] = [max(self._revisions[start:end])]
+    def _forget_largest_lists(self) -> None:
+        by_size = sorted(self.spans, key=lambda span: span.size)
+        while self._listed_bytes > _LISTED_BYTES * 3 // 4:
+            largest = by_size.pop()
+            self._listed_bytes -= largest.size
+            largest.forget_keys()
 
     def forget_before(self, revision: int) -> None:
         self.first_revision = max(self.first_revision, revision)
-        kept = [deleted_at >= revision for deleted_at in self._revisions]
-        self._firsts = list(compress(self._firsts, kept))
-        self._lasts = list(compress(self._lasts, kept))
-        self._revisions = list(compress(self._revisions, kept))
+        self._set_spans([span for span in self.spans if span.deleted_at >= revision])
 
-    def may_include(self, key: bytes, range_end: bytes, since: int) -> bool:
-        """Return whether a key in a range may have been deleted in revision `since` or later.
+    def find(self, key: bytes, range_end: bytes, since: int) -> list[Span]:
+        """Return the spans that may have a deletion within a range, in revision `since` or later.
 
         `since` must not precede `first_revision`.
         """
-        start = bisect_left(self._lasts, key[:_KEY_BYTES])
-        end = len(self._firsts) if range_end == b"\0" else bisect_left(self._firsts, range_end)
-        return start < end and max(self._revisions[start:end]) >= since
+        key = key[:_KEY_BYTES]
+        start: int = bisect_left(self._firsts, key)
+        if start and key <= self.spans[start - 1].last:
+            start -= 1
+        end = len(self.spans) if range_end == b"\0" else bisect_left(self._firsts, range_end)
+        return [span for span in self.spans[start:end] if span.deleted_at >= since]
 
-    def encode(self) -> tuple[int, list[tuple[bytes, bytes, int]]]:
-        spans = zip(self._firsts, self._lasts, self._revisions, strict=True)
-        return self.first_revision, list(spans)
 
-    @staticmethod
-    def decode(first_revision: int, spans: Iterable[Any]) -> "Deletions":
-        """Rebuild a summary from the result of `encode`. Raises CorruptSnapshot if malformed."""
-        deletions = Deletions(first_revision)
-        for span in spans:
-            match span:
-                case [bytes(first), bytes(last), int(revision)]:
-                    deletions._firsts.append(first)
-                    deletions._lasts.append(last)
-                    deletions._revisions.append(revision)
-                case _:
-                    raise CorruptSnapshot("malformed summary of deletions")
-        return deletions
+def _closeness(first: bytes, last: bytes) -> int:
+    """Rate how unlikely it is that a watch covers only some of the keys between these two.
+
+    Programs watch folders, so keys that are directly in the same folder are closest. After that,
+    the depth of the common prefix decides, and then its length.
+    """
+    prefix = common_prefix(first, last)
+    depth = prefix.count(b"/", 1)
+    is_one_folder = depth > 0 and first.count(b"/", 1) == depth == last.count(b"/", 1)
+    return (_ONE_FOLDER if is_one_folder else 0) + depth * _KEY_BYTES + len(prefix)
 
 
 def _crowds(keys: list[bytes], start: int, end: int) -> list[tuple[int, int]]:

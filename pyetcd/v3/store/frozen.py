@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from pyetcd.server.memory.readers import Pin
+from pyetcd.v3.store.deletions import Deletions
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import Keys
 from pyetcd.v3.store.leases import Leases
@@ -19,6 +20,7 @@ class FrozenStore:
         leases: Leases,
         keys: Keys,
         history: History,
+        deletions: Deletions,
         pin: Pin,
     ) -> None:
         self.revision = revision
@@ -29,7 +31,9 @@ class FrozenStore:
         # their TTLs, which never change.
         self._leases = leases.by_id()
         self._keys = keys
-        self._history = history
+        # These are shared too, and may come to include later revisions.
+        self.live_history = history
+        self.deletions = deletions
         # The view is valid until this pin is released.
         self.pin = pin
 
@@ -52,4 +56,4 @@ class FrozenStore:
 
     def history(self) -> Iterator[Version]:
         """Return all changes since the compacted revision, oldest first."""
-        return self._history.between(self.compact_revision, self.revision)
+        return self.live_history.between(self.compact_revision, self.revision)

@@ -227,12 +227,9 @@ def end_of_prefix(prefix: bytes) -> bytes:
 
 
 def common_prefix(first: bytes, last: bytes) -> bytes:
-    length = 0
-    for left, right in zip(first, last, strict=False):
-        if left != right:
-            break
-        length += 1
-    return first[:length]
+    length = min(len(first), len(last))
+    difference = int.from_bytes(first[:length]) ^ int.from_bytes(last[:length])
+    return first[: length - (difference.bit_length() + 7) // 8]
 
 
 def _sort(keys: list[bytes], result: SortedKeys) -> Steps[None]:

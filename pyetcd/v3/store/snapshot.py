@@ -12,12 +12,14 @@ changes since then, in revision order. Both records may be repeated or empty. Me
 state produce identical bytes once they have discarded all compacted versions.
 """
 
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
 import msgpack
 
 from pyetcd.base.step_size import StepSize
+from pyetcd.v3.store.deletions import Deletions
 from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.leases import Lease
 from pyetcd.v3.store.ranges import sort_in_steps
@@ -77,7 +79,9 @@ def _encode_versions(kind: str, versions: Iterable[Version]) -> Iterator[bytes]:
 
 
 class Decoder:
-    def __init__(self) -> None:
+    def __init__(self, deletions: Deletions | None = None) -> None:
+        """`deletions` is the summary that was saved with the store, if any."""
+        self.deletions = deletions or Deletions(sys.maxsize)
         self.revision = self.compact_revision = 0
         self.leases: dict[int, Lease] = {}
         # The total size of the versions decoded so far
@@ -86,12 +90,16 @@ class Decoder:
         self.newest: dict[bytes, Version] = {}
         self.history: list[Version] = []
 
+    def begin(self, revision: int, compact_revision: int) -> None:
+        """Prepare for a store that has all changes from `compact_revision` to `revision`."""
+        self.revision, self.compact_revision = revision, compact_revision
+        self.deletions.first_revision = min(self.deletions.first_revision, max(compact_revision, 1))
+
     def take(self, chunks: Iterator[bytes]) -> Iterator[None]:
         """Decode a store's chunks in short steps. Raises CorruptSnapshot if they are invalid."""
         match _unpack(next(filter(None, chunks), b"")):
             case ("v3", int(revision), int(compact_revision), tuple(leases)):
-                self.revision = revision
-                self.compact_revision = compact_revision
+                self.begin(revision, compact_revision)
                 yield from self._take_leases(leases)
             case _:
                 raise CorruptSnapshot("the v3 store has no valid header")

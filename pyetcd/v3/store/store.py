@@ -330,7 +330,7 @@ class Store(ReadableStore):
         discarded: list[tuple[Version, int]] = []
         needed = self.pins.oldest_needed(self.compact_revision)
         for version in self._history.take_before(needed, limit):
-            previous = version.previous
+            previous = self.deletions.discard(version)
             if previous is not None:
                 size = previous.size
                 self.discarded_count += 1
@@ -338,14 +338,10 @@ class Store(ReadableStore):
                 self.history_size -= size
                 if version.is_deletion or previous.is_deletion:
                     self.deleted_size -= size
-                version.previous = None
                 if has_pins:
                     end = previous.mod_revision if previous.is_deletion else version.mod_revision
                     discarded.append((previous, end))
-            if not version.is_deletion:
-                continue
-            self.deletions.add(version)
-            if self._keys.forget(version):
+            if version.is_deletion and self._keys.forget(version):
                 self.history_size -= version.size
                 self.deleted_size -= version.size
                 if has_pins:
@@ -490,13 +486,6 @@ class Store(ReadableStore):
         frozen = self.freeze()
         return frozen.pin.release_after(encode(frozen))
 
-    def capture_deletions(self) -> Iterator[Deletions | None]:
-        """Return steps, the last of which yields a summary of the deletions that `capture` omits.
-
-        The summary may also include later ones.
-        """
-        return _complete(self.deletions, self.history.pages_before(self.compact_revision))
-
     def freeze(self) -> FrozenStore:
         """Return a view of the current state that stays valid until its pin is released.
 
@@ -508,18 +497,22 @@ class Store(ReadableStore):
             self.leases,
             self.keys,
             self.history,
+            self.deletions,
             self.pin_history(),
         )
 
     @staticmethod
     def restore_in_steps(
-        chunks: Iterator[bytes], trim: Callable[[Decoder], None] | None = None
+        chunks: Iterator[bytes],
+        trim: Callable[[Decoder], None] | None = None,
+        deletions: Deletions | None = None,
     ) -> "Steps[Store]":
         """Decode the chunks of a capture in steps. Raises CorruptSnapshot if they are invalid.
 
-        After each step, `trim` may compact what has been decoded.
+        After each step, `trim` may compact what has been decoded. `deletions` is the summary that
+        was saved with the capture.
         """
-        decoder = Decoder()
+        decoder = Decoder(deletions)
         for _ in decoder.take(chunks):
             if trim is not None:
                 trim(decoder)
@@ -537,6 +530,7 @@ class Store(ReadableStore):
         )
         store.history_size = decoder.size - store.size
         store.deleted_size = decoder.deleted_size
+        store.deletions = decoder.deletions
         return store
 
     @staticmethod
@@ -632,13 +626,3 @@ class Store(ReadableStore):
         self.pins.check()
         sizes = self.history_size, self.deleted_size
         assert sizes == self._measure_history(), "the size of the history is wrong"
-
-
-def _complete(deletions: Deletions, pages: Iterator[list[Version]]) -> Iterator[Deletions | None]:
-    """Add the deletions that `Store.discard` has not reached yet, and yield the summary."""
-    for page in pages:
-        for version in page:
-            if version.is_deletion:
-                deletions.add(version)
-        yield None
-    yield deletions

@@ -79,6 +79,9 @@ class RangeWatcher:
         "proven",
         "range_end",
         "received",
+        "wants_deletions",
+        "wants_prev_kv",
+        "wants_puts",
     )
 
     def __init__(
@@ -93,6 +96,10 @@ class RangeWatcher:
     ) -> None:
         self.key = key
         self.range_end = range_end
+        # What the owner needs, and must therefore not miss. It may be notified of more.
+        self.wants_puts = True
+        self.wants_deletions = True
+        self.wants_prev_kv = False
         # The next revision to deliver. The watcher has received all earlier changes.
         self.next_revision = start_revision
         # Whether `Store.watch` has started to read changes for this watcher
@@ -102,7 +109,7 @@ class RangeWatcher:
         self.examined = 0
         self.received: list[KeyChange] = []
         # While `skip_compacted` is partway through the range: the last key that it examined, and
-        # the revision up to which the keys so far are unchanged
+        # the revision up to which `received` has all events of the keys so far
         self.proven: tuple[bytes, int] | None = None
         # Called with a revision and all undelivered matching changes up to that revision. The list
         # of changes is shared with other watchers.

@@ -77,6 +77,8 @@ class V3History:
         self.answered_revision = revision
         # The highest revision that a client has asked to compact, or that the members may compact
         self.compact_revision = 0
+        # The same, without the compactions that members decide on
+        self.requested_compact_revision = 0
         # The revisions of some explicit compactions, each with the store's revision afterwards
         self.explicit_compactions: list[tuple[int, int]] = []
         self.leases: dict[int, V3Lease] = {}
@@ -87,6 +89,11 @@ class V3History:
         # Deferred checks, keyed by the revision that they are waiting for
         self._waiting: dict[int, list[Callable[[], None]]] = {}
         self._world = world
+
+    def announce_compaction(self, revision: int, *, is_automatic: bool = False) -> None:
+        self.compact_revision = max(self.compact_revision, revision)
+        if not is_automatic:
+            self.requested_compact_revision = max(self.requested_compact_revision, revision)
 
     def observe(self, store: Store) -> None:
         """Watch a member's store, passing both its retained and its future changes to `take`."""
@@ -206,7 +213,13 @@ class V3History:
             raise Unsafe(f"a read of revision {revision} returned other keys")
 
     def require_events(
-        self, events: list[Event], key_range: tuple[bytes, bytes], first: int, last: int
+        self,
+        events: list[Event],
+        key_range: tuple[bytes, bytes],
+        first: int,
+        last: int,
+        *,
+        has_prev_kv: bool = True,
     ) -> None:
         """Raise Unsafe unless `events` are exactly the events that a watch should have received.
 
@@ -219,12 +232,16 @@ class V3History:
             if selects(*key_range, change[0])
         ]
         received = [(kv_of(event).key, encode(event)) for event in events]
+        if first < self.compact_revision and events and kv_of(events[-1]).mod_revision == first:
+            # A revision that is rebuilt after a compaction comes in key order.
+            received.sort()
+            expected.sort()
         if received != expected:
             raise Unsafe(
                 f"a watch of {key_range} received {received} for revisions {first} to {last}, "
                 f"not {expected}"
             )
-        for event in events:
+        for event in events if has_prev_kv else ():
             self._check_prev_kv(event)
 
     def _check_prev_kv(self, event: Event) -> None:

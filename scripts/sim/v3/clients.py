@@ -202,7 +202,7 @@ class V3Client(Actor):
     def _compact(self, rng: Random) -> None:
         back = rng.randint(self._kept_revisions, 3 * self._kept_revisions)
         revision = max(1, self._history.revision - back)
-        self._history.compact_revision = max(self._history.compact_revision, revision)
+        self._history.announce_compaction(revision)
         self._ask("KV.Compact", CompactionRequest(revision), do_nothing)
 
     # ------------------------------------------------------------------------------------- reads

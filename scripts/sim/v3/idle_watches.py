@@ -5,7 +5,13 @@ from functools import partial
 from itertools import count
 from typing import Final
 
-from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, WatchResponse
+from pyetcd.protocol.messages.rpc import (
+    DeleteRangeRequest,
+    PutRequest,
+    RequestOp,
+    TxnRequest,
+    WatchResponse,
+)
 from pyetcd.server.requests.waiters import Result
 from pyetcd.v3.machine.commands import AUTOMATIC, Compact
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
@@ -41,8 +47,8 @@ class Compactor(Actor):
         history, member = self._history, self._find()
         revision = history.revision - self._random.randrange(10)
         if member is not None and revision > 1:
-            history.compact_revision = max(history.compact_revision, revision)
             user = AUTOMATIC if self._random.random() < 0.95 else ""
+            history.announce_compaction(revision, is_automatic=bool(user))
             done = do_nothing if user else partial(self._record, member, revision)
             propose = partial(member.server.propose, Compact(revision), done, user=user)
             member.process.later(0, propose)
@@ -62,39 +68,63 @@ class QuietWriter(Actor):
         self._values = count()
 
     def _act(self) -> None:
-        key, channel = self._random.choice(_KEYS), self._process.find()
-        if channel is not None and self._random.random() < 0.5:
-            put = PutRequest(key, b"%d" % next(self._values))
-            channel.ask_once("KV.Put", put, do_nothing, SECOND)
-        elif channel is not None:
-            channel.ask_once("KV.DeleteRange", DeleteRangeRequest(key), do_nothing, SECOND)
+        keys = self._random.sample(_KEYS, self._random.choice((1, 1, 1, 4)))
+        txn = TxnRequest(success=[self._change(key) for key in keys])
+        if (channel := self._process.find()) is not None:
+            channel.ask_once("KV.Txn", txn, do_nothing, SECOND)
         self._rest()
+
+    def _change(self, key: bytes) -> RequestOp:
+        if self._random.random() < 0.5:
+            return RequestOp(request_put=PutRequest(key, b"%d" % next(self._values)))
+        return RequestOp(request_delete_range=DeleteRangeRequest(key))
 
 
 class IdleWatcher(V3Watcher):
     """Starts each watch on another range, in or just after a revision that has changed it.
 
-    The member may cancel the watch. Otherwise, the base class requires every change since then.
+    The former is where etcd's Go client resumes a watch that was created just after the change. The
+    history, which is never compacted, tells whether the member may cancel the watch. If it does
+    not, the base class requires every change since the start.
     """
 
     def _choose_start(self) -> None:
         self._range = self._random.choice(_RANGES)
-        history = self._history
-        changed = [
-            revision
-            for revision, changes in history.changes.items()
-            if any(selects(*self._range, key) for key, _ in changes)
-        ]
-        revision = self._random.choice(changed[-2:] or [history.first_revision + 1])
+        self._wants_prev_kv = self._random.random() < 0.3
+        changed = self._changed_revisions()
+        revision = self._random.choice(changed[-2:] or [self._history.first_revision + 1])
         self.next_revision = self._start_revision = revision + self._random.randrange(2)
         # Whether the member has applied an explicit compaction of the start revision
         self._must_fail = False
+
+    def _changed_revisions(self) -> list[int]:
+        return [
+            revision
+            for revision, changes in self._history.changes.items()
+            if any(selects(*self._range, key) for key, _ in changes)
+        ]
+
+    def _check_cancellation(self) -> None:
+        """Raise Unsafe if the watch has missed nothing, and no limit of that rule applies."""
+        history, start = self._history, self.next_revision
+        # Small steps also shrink the summary of deletions to a few keys.
+        if start < history.requested_compact_revision or self._world.options.small_steps:
+            return
+        if max(self._changed_revisions(), default=0) > start:
+            return
+        lacks_prev_kv = self._wants_prev_kv and any(
+            selects(*self._range, key) and key in history.contents[start - 1]
+            for key, _ in history.changes[start]
+        )
+        if not lacks_prev_kv:
+            raise Unsafe(f"a watch of {self._range} from revision {start} is cancelled needlessly")
 
     def _receive(self, number: int, response: WatchResponse) -> None:
         if self._is_over or number != self._watch_number or response.cancel_reason:
             super()._receive(number, response)
             return
         if response.canceled:
+            self._check_cancellation()
             self._skip(response)
         else:
             self._check_start(response)

@@ -46,6 +46,7 @@ class V3Watcher:
         self._find = find
         self._random = world.stream(f"v3 watcher {number}")
         self._range = key_range
+        self._wants_prev_kv = True
         # The client has received all changes before this revision.
         self.next_revision = history.revision + 1
         # The sequence number of the current watch, used to ignore responses to earlier watches.
@@ -89,7 +90,7 @@ class V3Watcher:
                 *self._range,
                 0 if self._begins_now else self.next_revision,
                 progress_notify=True,
-                prev_kv=True,
+                prev_kv=self._wants_prev_kv,
             )
             on_response = partial(self._receive, self._watch_number)
             # Reconnect soon, but avoid a busy loop.
@@ -141,7 +142,14 @@ class V3Watcher:
         elif last >= self.next_revision:
             self._world.count("v3 progress notifications")
         first = self.next_revision
-        check = partial(self._history.require_events, events, self._range, first, last)
+        check = partial(
+            self._history.require_events,
+            events,
+            self._range,
+            first,
+            last,
+            has_prev_kv=self._wants_prev_kv,
+        )
         self._history.when(last, check)
         self.next_revision = max(self.next_revision, last + 1)
 

@@ -181,7 +181,7 @@ def test_restore_that_writes_other_data_fails_and_leaves_nothing(
     assert ctl(*command).status == 0
 
 
-def test_no_watch_resumes_from_before_the_history_of_a_planned_move(tmp_path: Path) -> None:
+def test_idle_watch_resumes_from_before_the_history_of_a_planned_move(tmp_path: Path) -> None:
     v2, v3 = V2State(), V3State()
     for command in (commands.SetClock(10**18, 0), PutRequest(b"a"), PutRequest(b"a")):
         v3.execute(command, 0)
@@ -189,8 +189,11 @@ def test_no_watch_resumes_from_before_the_history_of_a_planned_move(tmp_path: Pa
     members = [(Target("m", tmp_path / "new"), IDENTITY)]
     create_members((Entry(5, 1, NORMAL, b"", 0), v2, v3), members, skipped_revisions=0)
     _, _, moved = read(tmp_path / "new")
+    idle = RangeWatcher(b"quiet", b"", 2, print, print)
+    moved.store.watch(idle, 100)
+    assert idle.next_revision == 4
     with pytest.raises(V3Error, match="compacted"):
-        moved.store.watch(RangeWatcher(b"quiet", b"", 2, print, print), 100)
+        moved.store.watch(RangeWatcher(b"a", b"", 2, print, print), 100)
 
 
 def test_members_with_and_without_history_are_different_clusters(tmp_path: Path) -> None:

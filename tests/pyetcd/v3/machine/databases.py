@@ -19,7 +19,9 @@ def opened(chunks: Iterable[bytes]) -> Database:
 
 
 def saved(store: Store, auth: V3Auth | None = None) -> Database:
-    file = DatabaseFile(store.freeze(), auth or V3Auth(), CLUSTER, raft_index=12, term=3)
+    frozen = store.freeze()
+    file = DatabaseFile(frozen, auth or V3Auth(), CLUSTER, raft_index=12, term=3)
     for _ in file.prepare():
         pass
+    frozen.pin.release()
     return opened(file.chunks())

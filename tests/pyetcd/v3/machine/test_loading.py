@@ -33,6 +33,11 @@ def random_state(seed):
     return state
 
 
+def summary_of(store):
+    spans = [(span.first, span.deleted_at, span.keys) for span in store.deletions.spans]
+    return store.deletions.first_revision, spans
+
+
 def from_snapshot(state, trimmer):
     loaded = V3State()
     loaded.trimmer = trimmer
@@ -55,11 +60,10 @@ def test_result_is_an_ordinary_compaction_that_meets_the_limit(load, field):
         store.check()
         besides = {"overwritten": -store.deleted_size, "total": store.size}.get(field, 0)
         assert 7500 < store.history_size + besides <= 12_000
-        state.store.compact(trimmer.revision)
+        state.store.compact(trimmer.revision, is_automatic=True)
         state.store.discard(1000)
         assert list(store.capture()) == list(state.store.capture())
-        # Otherwise, a watch could resume although it has missed a deletion.
-        assert store.deletions.first_revision == trimmer.revision
+        assert summary_of(store) == summary_of(state.store)
 
 
 @pytest.mark.parametrize("load", [from_snapshot, from_database])
@@ -91,7 +95,7 @@ def test_revisions_that_later_commands_read_are_kept(command):
 
 
 @pytest.mark.parametrize("limit", [NO_LIMIT, NO_HISTORY])
-def test_authors_and_deletions_are_forgotten_only_if_history_is_dropped(limit):
+def test_authors_are_forgotten_only_if_history_is_dropped(limit):
     state, loaded, trimmer = random_state(0), V3State(), Trimmer(limit)
     for user in ("ann", "bob", "eve"):
         state.execute(PutRequest(b"k"), 150, user)
@@ -100,7 +104,6 @@ def test_authors_and_deletions_are_forgotten_only_if_history_is_dropped(limit):
     if trimmer.revision:
         state.execute(Compact(trimmer.revision), 150, AUTOMATIC)
     assert [*loaded.revision_times.capture()] == [*state.revision_times.capture()]
-    assert loaded.store.deletions.first_revision == (trimmer.revision or 1)
 
 
 def test_trimming_begins_before_the_whole_snapshot_is_read():

@@ -147,5 +147,5 @@ def test_only_an_automatic_compaction_remembers_the_names_of_deleted_keys(user: 
     state = V3State()
     for command in (PutRequest(b"a"), DeleteRangeRequest(b"a"), PutRequest(b"b"), Compact(4)):
         state.execute(command, 0, user)
-    _, spans = state.store.deletions.encode()
+    spans = [(span.first, span.last, span.deleted_at) for span in state.store.deletions.spans]
     assert spans == ([(b"a", b"a", 3)] if user == AUTOMATIC else [])

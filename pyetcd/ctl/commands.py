@@ -19,7 +19,7 @@ V3: Final = {
     "cp": ("v3.copies", "Copy a key with its lease, or a folder."),
     "mv": ("v3.copies", "Rename a key or a folder."),
     "export": ("v3.key_export", "Export keys to a YAML or JSON file."),
-    "import": ("key_import", "Import keys from a YAML or JSON file."),
+    "import": ("key_import", "Import keys from a YAML, JSON, TOML or .env file."),
     "history": (
         "v3.history",
         "Show who changed a key, when and how, since the last compaction.",

@@ -4,26 +4,39 @@ from typing import Any, Final
 
 import click
 
-from pyetcd.ctl.grammar import GoCommand, raw_arguments, string
+from pyetcd.base.parsers.folder import as_folder
+from pyetcd.client.errors import PermissionDenied
+from pyetcd.ctl.grammar import GoCommand, raw_arguments, string, switch
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v2 import snapshot_import
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.bulk import Batch, Planned, apply, common_folder, preview, preview_flags
-from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, with_cluster
 from pyetcd.ctl.v3.output import counted, quoted
-from pyetcd.ctl.v3.transactions import parts, read_each
+from pyetcd.ctl.v3.stale_keys import StaleKeys, find_stale
+from pyetcd.ctl.v3.transactions import MAX_BYTES, MAX_NESTED, parts, read_each
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.v3.key_files.documents import InvalidFile
+from pyetcd.v3.key_files.formats import FORMATS
 from pyetcd.v3.key_files.reading import NO_VALUES, USE_EXPORT, KeyFileReader
 
 MAX_FILE_BYTES: Final = 256 << 20
 _SHOWN_KEYS: Final = 5
+_SHOWN_STALE_KEYS: Final = 100
 
 
 @click.command("import", cls=GoCommand, params=snapshot_import.import_.params[:-1])
 @string("--prefix", text="folder to prepend to each name")
 @string("--strip-prefix", text="folder to remove from each name first")
+@switch(
+    "--prune", text="delete the keys under --prefix that the file lacks, unless they have a lease"
+)
+@string(
+    "--format",
+    "file_format",
+    text="file format: yaml, json, toml or env; by default, the name decides",
+)
 @preview_flags
 @raw_arguments("<file>")
 @pass_settings
@@ -33,12 +46,14 @@ def import_(
     args: tuple[str, ...],
     prefix: str,
     strip_prefix: str,
+    prune: bool,
+    file_format: str,
     dry_run: bool,
     with_diff: bool,
     snap: str,
     **flags: Any,
 ) -> None:
-    """Import keys from a YAML or JSON file.
+    """Import keys from a YAML, JSON, TOML or .env file.
 
     Nested mappings become folders. The whole file, which can be up to 256 MiB, is validated before
     anything is written. With --snap, import v2 keys from an etcd 0.4 snapshot instead.
@@ -46,13 +61,21 @@ def import_(
     if snap:
         if prefix or strip_prefix or dry_run or with_diff:
             raise bad_arguments("--snap supports neither prefixes nor a preview")
+        if prune or file_format:
+            raise bad_arguments("--snap supports neither --prune nor --format")
         click.get_current_context().invoke(snapshot_import.import_, args=args, snap=snap, **flags)
         return
     if len(args) != 1:
         raise bad_arguments("import command needs one file, or - for the standard input")
-    reader = _read(args[0], prefix=encoded(prefix), strip=encoded(strip_prefix))
+    if prune and not prefix:
+        raise bad_arguments("--prune requires a --prefix, because it would delete all other keys")
+    folder = as_folder(encoded(prefix))
+    reader = _read(args[0], file_format, prefix=folder, strip=encoded(strip_prefix))
     # Skip leased keys: a lock key imported without its lease would hold the lock forever.
     wanted = [kv for kv in reader.kvs if not kv.lease]
+    if prune and not wanted:
+        raise bad_arguments("--prune requires a file with at least one key that has no lease")
+    named = {kv.key for kv in reader.kvs}
 
     async def action(cluster: ClusterClient) -> None:
         current = await read_each(cluster, [kv.key for kv in wanted])
@@ -60,17 +83,22 @@ def import_(
             kv for kv in wanted if kv.key not in current or current[kv.key].value != kv.value
         ]
         if reader.lacks_values:
-            if emptied := [kv.key for kv in changed if kv.key in current]:
-                problem = f"{NO_VALUES}, so importing it would empty {quoted(emptied[0])}"
-                raise bad_arguments(problem, USE_EXPORT)
-            click.echo(f"Warning: {NO_VALUES}, so their values are empty", err=True)
+            _check_missing_values([kv.key for kv in changed if kv.key in current])
+        plan = [Planned(kv.key, current.get(kv.key), kv) for kv in changed]
+        batches = [Batch([_put(kv, current) for kv in part]) for part in parts(changed)]
+        if prune:
+            stale = await find_stale(cluster, folder, named, MAX_NESTED)
+            if stale.kvs and not current:
+                _check_doubled_prefix(folder, named)
+            plan += [Planned(kv.key, kv, None) for kv in stale.kvs]
+            batches = [_pruning_batch(batches, stale)]
+        elif folder:
+            await _report_stale(cluster, folder, named)
         if dry_run or with_diff:
-            plan = (Planned(kv.key, current.get(kv.key), kv) for kv in changed)
             preview(settings, plan, with_diff=with_diff)
-        elif changed:
-            batches = [Batch([_put(kv, current) for kv in part]) for part in parts(changed)]
-            folder = common_folder([kv.key for kv in changed])
-            where = f"into {quoted(folder) if folder else 'the top level'}"
+        elif plan:
+            common = common_folder([planned.key for planned in plan])
+            where = f"into {quoted(common) if common else 'the top level'}"
             await apply(cluster, batches, "imported", where)
         if same := len(wanted) - len(changed):
             click.echo(f"{counted(same)} had the same value")
@@ -82,13 +110,24 @@ def import_(
     with_cluster(settings, action, limited=False)
 
 
-def _read(name: str, *, prefix: bytes, strip: bytes) -> KeyFileReader:
+def _read(name: str, file_format: str, *, prefix: bytes, strip: bytes) -> KeyFileReader:
+    if file_format and file_format not in FORMATS:
+        raise bad_arguments(
+            f'invalid --format "{file_format}": expected one of {", ".join(FORMATS)}'
+        )
     try:
         with click.open_file(name, "rb") as file:
             data = file.read(MAX_FILE_BYTES + 1)
         if len(data) > MAX_FILE_BYTES:
             raise InvalidFile(f"the file is larger than {MAX_FILE_BYTES >> 20} MiB; split it")
-        reader = KeyFileReader(data, prefix=prefix, strip=strip, needs_values=False, file_name=name)
+        reader = KeyFileReader(
+            data,
+            prefix=prefix,
+            strip=strip,
+            needs_values=False,
+            file_name=name,
+            file_format=file_format,
+        )
         reader.read()
     except (OSError, InvalidFile) as error:
         raise bad_arguments(f"cannot read {name}: {error}") from error
@@ -97,6 +136,52 @@ def _read(name: str, *, prefix: bytes, strip: bytes) -> KeyFileReader:
     for warning in reader.warnings:
         click.echo(f"Warning: {warning}", err=True)
     return reader
+
+
+def _check_missing_values(emptied: list[bytes]) -> None:
+    if emptied:
+        problem = f"{NO_VALUES}, so importing it would empty {quoted(emptied[0])}"
+        raise bad_arguments(problem, USE_EXPORT)
+    click.echo(f"Warning: {NO_VALUES}, so their values are empty", err=True)
+
+
+async def _report_stale(cluster: ClusterClient, folder: bytes, named: set[bytes]) -> None:
+    try:
+        stale = (await find_stale(cluster, folder, named, _SHOWN_STALE_KEYS)).kvs
+    except PermissionDenied:
+        problem = f"you may not list {quoted(folder)}, so it may hold keys that the file lacks"
+        click.echo(f"Warning: {problem}", err=True)
+        return
+    if shown := stale[:_SHOWN_STALE_KEYS]:
+        count = ("more than " if len(stale) > len(shown) else "") + counted(len(shown))
+        click.echo(f"Warning: the file lacks {count}, which --prune would delete:", err=True)
+        for kv in shown:
+            click.echo(f"  {quoted(kv.key)}", err=True)
+
+
+def _pruning_batch(batches: list[Batch], stale: StaleKeys) -> Batch:
+    """Return one transaction with all puts and deletions. Raises Failed if they do not fit."""
+    puts = [put for batch in batches for put in batch.puts]
+    pruned = [kv.key for kv in stale.kvs]
+    sent = [*(KeyValue(put.key, value=put.value) for put in puts), *map(KeyValue, pruned)]
+    if len(list(parts(sent))) > 1:
+        limits = f"{MAX_NESTED:,} keys and {MAX_BYTES >> 20} MiB"
+        remedy = "import without --prune" if puts else "delete some of the keys with del"
+        raise failure(
+            f"the change does not fit one transaction, which holds {limits}",
+            hint=f"nothing was changed; {remedy} first, and then repeat this command",
+        )
+    return Batch(puts, conditions=stale.conditions(len(puts)), pruned=pruned)
+
+
+def _check_doubled_prefix(folder: bytes, named: set[bytes]) -> None:
+    """Refuse to replace a folder by its own export, moved one level down."""
+    doubled = folder + folder.removeprefix(b"/")
+    if doubled != folder and all(key.startswith(doubled) for key in named):
+        raise bad_arguments(
+            f"this would replace all keys in {quoted(folder)} by keys in {quoted(doubled)}",
+            "add --strip-prefix, or if you mean that, import without --prune first",
+        )
 
 
 def _put(kv: KeyValue, current: dict[bytes, KeyValue]) -> rpc.PutRequest:

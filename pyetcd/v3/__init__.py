@@ -9,7 +9,7 @@
     load.py          the traffic of the last minute, for `pyetcdctl top`
     orphaned_alarms.py
                      clears the CORRUPT alarm of a member that was removed or replaced
-    key_files/       the YAML and JSON files of export and import
+    key_files/       the files of export and import
     services/        the methods: request -> command or read -> response
     transport/       gRPC over HTTP/2, and the JSON gateway over HTTP/1.1
     machine/         the replicated state machine, which applies commands on every member

@@ -53,7 +53,7 @@ def export(page, form) -> str:
 
 def choose(page, name, content: str) -> None:
     file = {"name": name, "mimeType": "text/plain", "buffer": content.encode()}
-    page.get_by_label("File").set_input_files(file)
+    page.get_by_label("File", exact=True).set_input_files(file)
 
 
 @pytest.mark.parametrize(("form", "parse"), [("JSON", json.loads), ("YAML", yaml.safe_load)])
@@ -328,3 +328,41 @@ def test_import_replaces_the_exported_folder_and_shows_warnings(etcd, page):
         assert page.get_by_text("this assumes that /env/b/ replaces /env/a/").count() == is_guess
     choose(page, "theme.yaml", "color: #ff0000")
     page.get_by_text('Warning: line 1: "#ff0000" starts a comment').wait_for()
+
+
+def test_import_names_stale_keys_and_prunes_them_all_or_nothing(etcd, page):
+    spared = {b"/apple": b"x", b"/app/lock": b"x"}
+    write(etcd, {b"/app/A": b"1", b"/app/OLD": b"1", b"/apple": b"x"})
+    write(etcd, {b"/app/lock": b"x"}, lease=call(etcd.url, "lease/grant", TTL=500)["ID"])
+    page.goto(f"{etcd.url}/ui/#/keys//app/")
+    choose(page, ".env.production", "A=2\n")
+    page.get_by_text("Not in the file, but kept: /app/OLD.").wait_for()
+    page.get_by_label("Then add this prefix").fill("/app")
+    page.get_by_label("Delete the keys that the file lacks").check()
+    button = page.get_by_role("button", name="Write 1 key, replacing 1, and delete 1 key")
+    button.wait_for()
+    write(etcd, {b"/app/OLD": b"2"})
+    before = read(etcd, b"/app")
+    button.click()
+    page.get_by_text("someone changed one of them").wait_for()
+    assert read(etcd, b"/app") == before
+    page.get_by_role("button", name="Update preview").click()
+    button.click()
+    page.get_by_role("button", name="Undo").wait_for()
+    assert read(etcd, b"/app") == {b"/app/A": b"2", **spared}
+    page.get_by_role("button", name="Undo").click()
+    page.get_by_text("2 keys restored").wait_for()
+    assert read(etcd, b"/app") == before
+
+
+def test_pruning_needs_a_prefix_and_must_fit_one_transaction(etcd, page):
+    write(etcd, {b"/app/old": b"1"})
+    page.goto(f"{etcd.url}/ui/#/keys//app/")
+    choose(page, "app.toml", f"ports = {list(range(100))}")
+    page.get_by_text("100 keys new").wait_for()
+    page.get_by_label("Delete the keys that the file lacks").check()
+    page.get_by_text("does not fit one transaction").wait_for()
+    page.get_by_label("Then add this prefix").fill("")
+    page.get_by_role("button", name="Update preview").click()
+    page.get_by_text("open a folder or add a prefix").wait_for()
+    assert page.get_by_role("button", name="Write").count() == 0

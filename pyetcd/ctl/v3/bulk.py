@@ -43,8 +43,14 @@ class Batch:
     """The operations and conditions that make up one transaction."""
 
     puts: list[rpc.PutRequest]
+    # The sources of a move
     deletions: list[rpc.DeleteRangeRequest] = field(default_factory=list)
     conditions: list[rpc.Compare] = field(default_factory=list)
+    # The keys that an import deletes. Such a batch is the only one, and may have no puts.
+    pruned: list[bytes] = field(default_factory=list)
+
+    def targets(self) -> list[bytes]:
+        return [put.key for put in self.puts] + self.pruned
 
     def operations(self, *, with_values: bool = True) -> list[rpc.RequestOp]:
         """Return the operations. If `with_values` is false, the puts contain only their keys."""
@@ -52,6 +58,10 @@ class Batch:
         return [
             *(rpc.RequestOp(request_put=put) for put in puts),
             *(rpc.RequestOp(request_delete_range=deletion) for deletion in self.deletions),
+            *(
+                rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key))
+                for key in self.pruned
+            ),
         ]
 
 
@@ -111,12 +121,14 @@ async def _write(
             revisions.append(header_of(response).revision)
             done += len(batch.puts)
             click.echo(f"{verb} {counted(len(batch.puts))}")
+            if batch.pruned:
+                click.echo(f"deleted {counted(count_deleted(response))}")
             if batch.deletions and (revived := len(batch.puts) - count_deleted(response)):
                 raise failure(
                     f"another client deleted {counted(revived)} in the meantime",
                     hint="the move included deleted keys; undo it, and try again",
                 )
-        has_undo = await _has_undo(cluster, batches[0].puts[0].key, revisions[0])
+        has_undo = await _has_undo(cluster, batches[0].targets()[0], revisions[0])
     finally:
         if revisions:
             total = sum(len(planned.puts) for planned in batches)
@@ -177,7 +189,7 @@ async def _has_undo(cluster: ClusterClient, key: bytes, revision: int) -> bool:
 
 async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list[_Scope]:
     """Return the keys or prefixes that an undo must revert, one for each undo command."""
-    written = [put.key for batch in batches for put in batch.puts]
+    written = [key for batch in batches for key in batch.targets()]
     # The first and last key of each deleted range. `range_end` is the last key plus a zero byte.
     deleted = [
         key for batch in batches for d in batch.deletions for key in (d.key, d.range_end[:-1])

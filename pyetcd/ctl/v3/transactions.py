@@ -23,7 +23,7 @@ MAX_OPERATIONS: Final = 128
 MAX_BYTES: Final = 1024**2
 # The maximum number of keys in a batch. This can exceed MAX_OPERATIONS because a large batch is
 # split into nested transactions.
-_MAX_NESTED: Final = 4000
+MAX_NESTED: Final = 4000
 # Keys per read request, kept low because each value can exceed 1 MB.
 _PAGE_KEYS: Final[StepSize] = 100
 
@@ -50,7 +50,7 @@ def parts(kvs: Iterable[KeyValue]) -> Iterator[list[KeyValue]]:
     size = 0
     for kv in kvs:
         size += len(kv.key) + len(kv.value)
-        if part and (size > MAX_BYTES or len(part) == _MAX_NESTED):
+        if part and (size > MAX_BYTES or len(part) == MAX_NESTED):
             yield part
             part, size = [], len(kv.key) + len(kv.value)
         part.append(kv)

@@ -5,13 +5,13 @@ from pyetcd.protocol.messages.rare import RareMessage, field
 
 
 class ParseFileRequest(RareMessage):
-    """Asks for the keys in a YAML or JSON file, without writing them."""
+    """Asks for the keys in a file, without writing them."""
 
     content: bytes = field(1, bytes)
     # `strip_prefix` is removed from each name, and then `prefix` is added.
     prefix: bytes = field(2, bytes)
     strip_prefix: bytes = field(3, bytes)
-    # The file's name, whose extension may identify it as YAML
+    # The file's name, which may identify its format
     name: str = field(4, str)
 
 

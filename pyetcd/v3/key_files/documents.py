@@ -24,13 +24,17 @@ _JSON_SCALARS: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_co
 # These match a YAML comment that was probably meant as the value (color: #ff0000), or as the end of
 # the value (title: Issue #42).
 _LOST_VALUE: Final = re.compile(r"[ \t]+(#+[^\s#]\S{,200})")
-_LOST_END: Final = re.compile(r"[ \t]+(#(?:[0-9]+|[0-9a-fA-F]{3}|[0-9a-fA-F]{6,8}))\b")
+LOST_END: Final = re.compile(r"[ \t]+(#(?:[0-9]+|[0-9a-fA-F]{3}|[0-9a-fA-F]{6,8}))\b")
+# A line of the formats that are only recognized by their file names, and the hint for it
+ASSIGNMENT: Final = r"(export )?[\w.-]+ *=|\[\[?[A-Za-z_][\w.-]*\]"
+OTHER_FORMAT: Final = "looks like TOML or .env, which needs that file extension or --format"
 # Common mistakes that explain a syntax error on the same or the next line
 _MISTAKES: Final = {
     r"\s*```": "is a Markdown fence",
     r"\s*/[/*] ": "is a comment, which only YAML allows, and only after #",
     r".*:\xa0": "has a no-break space after its colon",
     r' *\t\s*[^\s"\]{}]': "is indented with a tab instead of spaces",
+    ASSIGNMENT: OTHER_FORMAT,
 }
 
 T = TypeVar("T")
@@ -62,7 +66,7 @@ def parse(
     begins with a bracket must be valid JSON unless its name says that it `is_yaml`, because YAML
     would silently misread many mistakes in JSON.
     """
-    text = _decoded(data)
+    text = decoded(data)
     try:
         if _JSON_START.match(text):
             try:
@@ -77,7 +81,7 @@ def parse(
             cause = "invalid JSON: remove the comma before the closing bracket"
         elif _FLOW_YAML_START.match(text):
             cause += "; if this is YAML, name the file *.yaml or begin it with ---"
-        raise InvalidFile(cause + _likely_cause(text, error.lineno), error.lineno) from None
+        raise InvalidFile(cause + likely_cause(text, error.lineno), error.lineno) from None
     except yaml.MarkedYAMLError as error:
         start, end = (
             mark.line + 1 if mark else 0 for mark in (error.context_mark, error.problem_mark)
@@ -86,7 +90,7 @@ def parse(
             f" ({error.context} from line {start})" if error.context and 0 < start < end else ""
         )
         raise InvalidFile(
-            f"invalid YAML: {error.problem}{context}{_likely_cause(text, end)}", end
+            f"invalid YAML: {error.problem}{context}{likely_cause(text, end)}", end
         ) from None
     except yaml.reader.ReaderError as error:
         character = chr(error.character)
@@ -111,7 +115,7 @@ def excerpt(name: str) -> str:
     return json.dumps(name if len(name) <= 200 else f"{name[:200]}...", ensure_ascii=False)
 
 
-def _decoded(data: bytes) -> str:
+def decoded(data: bytes) -> str:
     encoding = json.detect_encoding(data)
     try:
         return data.decode(encoding)
@@ -121,17 +125,17 @@ def _decoded(data: bytes) -> str:
         raise InvalidFile(f"the text is not valid {name}; save the file as UTF-8", line) from None
 
 
-def _likely_cause(text: str, line: int) -> str:
+def likely_cause(text: str, line: int, mistakes: dict[str, str] = _MISTAKES) -> str:
     """Return a hint to append to a syntax error, because parsers rarely name the actual mistake."""
     lines = text.split("\n", line)
     for number in (line, line - 1, 1):
-        for pattern, cause in _MISTAKES.items() if 0 < number <= len(lines) else ():
+        for pattern, cause in mistakes.items() if 0 < number <= len(lines) else ():
             if re.match(pattern, lines[number - 1][:1000]):
                 return f"; line {number} {cause}"
     return ""
 
 
-def _check_depth(depth: int, line: int) -> None:
+def check_depth(depth: int, line: int) -> None:
     if depth > MAX_DEPTH:
         raise InvalidFile(f"the file is nested more than {MAX_DEPTH} levels deep", line)
 
@@ -170,7 +174,7 @@ class _Yaml:
     def _node(self, event: yaml.Event, depth: int) -> Steps[Node]:
         assert isinstance(event, yaml.NodeEvent), event
         line = event.start_mark.line + 1 if event.start_mark else 0
-        _check_depth(depth, line)
+        check_depth(depth, line)
         value, tag = getattr(event, "value", ""), getattr(event, "tag", None) or ""
         yield len(value) + len(tag)
         if isinstance(event, yaml.AliasEvent):
@@ -182,7 +186,7 @@ class _Yaml:
             raise InvalidFile(f"unknown tag {excerpt(tag)}; quote it if it is text", line)
         node = Node(line, value)
         if isinstance(event, yaml.ScalarEvent) and not event.style and event.end_mark and depth:
-            pattern = _LOST_END if value else _LOST_VALUE
+            pattern = LOST_END if value else _LOST_VALUE
             if lost := pattern.match(self._text, event.end_mark.index):
                 result = f"is only {excerpt(value)}" if value else "is empty"
                 cause = f"{excerpt(lost[1])} starts a comment, so the value {result}"
@@ -244,7 +248,7 @@ class _Json:
 
     def _node(self, depth: int) -> Steps[Node]:
         first, start, line = self._peek(), self._at, self._line
-        _check_depth(depth, line)
+        check_depth(depth, line)
         if first not in ("[", "{"):
             value, self._at = _JSON_SCALARS.raw_decode(self._text, start)
             yield self._at - start

@@ -7,8 +7,20 @@ from typing import Final
 from pyetcd.base.parsers.folder import as_folder
 from pyetcd.protocol.messages import DecodeError
 from pyetcd.protocol.messages.kv import KeyValue
-from pyetcd.v3.key_files.documents import InvalidFile, Node, Steps, excerpt, from_base64, parse
-from pyetcd.v3.key_files.writing import escaped_name, is_yaml_name
+from pyetcd.v3.key_files.documents import (
+    ASSIGNMENT,
+    OTHER_FORMAT,
+    InvalidFile,
+    Node,
+    Steps,
+    excerpt,
+    from_base64,
+    parse,
+)
+from pyetcd.v3.key_files.env_file import parse_env
+from pyetcd.v3.key_files.formats import SETTINGS_FORMATS, format_of
+from pyetcd.v3.key_files.toml_file import parse_toml
+from pyetcd.v3.key_files.writing import escaped_name
 
 # Aliases and long folder names can make a small file expand without bound, so the total size of its
 # keys and values is limited to `_FREE_BYTES` plus `_GROWTH` times the size of the file. Each item
@@ -36,14 +48,15 @@ class KeyFileReader:
         strip: bytes = b"",
         needs_values: bool = True,
         file_name: str = "",
+        file_format: str = "",
     ) -> None:
-        """Prepare to read `data`.
+        """Prepare to read `data`, whose format follows from `file_name` unless it is given.
 
         A key listing without values is rejected unless `needs_values` is false, in which case the
         caller must check `lacks_values`.
         """
         self._data = data
-        self._is_yaml = is_yaml_name(file_name)
+        self.format = file_format or format_of(file_name, data)
         self._prefix = as_folder(prefix)
         self._strip = as_folder(strip)
         self._lines: dict[bytes, int] = {}
@@ -70,13 +83,24 @@ class KeyFileReader:
                 raise InvalidFile("aliases or nested names expand to too much data; split the file")
             yield size
 
+    def _parse(self) -> Steps[Node | None]:
+        if self.format == "toml":
+            return parse_toml(self._data)
+        if self.format == "env":
+            return (yield from parse_env(self._data, self._warn))
+        return (yield from parse(self._data, self._warn, is_yaml=self.format == "yaml"))
+
     def _document(self) -> Steps[None]:
-        root = yield from parse(self._data, self._warn, is_yaml=self._is_yaml)
+        root = yield from self._parse()
         if root is None:
             raise InvalidFile("the file contains no keys")
         if not isinstance(root.content, dict):
-            raise InvalidFile('expected names with values, such as "/app/color: red"', root.line)
-        if (listed := _range_response(root.content)) is not None:
+            cause = 'expected names with values, such as "/app/color: red"'
+            if isinstance(root.content, str) and re.match(ASSIGNMENT, root.content[:1000]):
+                cause += f"; this {OTHER_FORMAT}"
+            raise InvalidFile(cause, root.line)
+        may_be_export = self.format not in SETTINGS_FORMATS
+        if may_be_export and (listed := _range_response(root.content)) is not None:
             for node in listed:
                 yield self._add(_listed_key(node), node.line)
             self.lacks_values = bool(listed) and not any(
@@ -86,7 +110,7 @@ class KeyFileReader:
                 raise InvalidFile(f"{NO_VALUES}, so importing it would empty them; {USE_EXPORT}")
         else:
             for name, node in root.content.items():
-                if record := _record(name, node):
+                if may_be_export and (record := _record(name, node)):
                     self._warn_if_ambiguous(name, node)
                     yield self._add(record, node.line)
                 else:
@@ -131,8 +155,8 @@ class KeyFileReader:
         if not kv.key or not key:
             raise InvalidFile("a key has no name", line)
         if key in self._lines:
-            cause = f"{_shown(key)} is in the file twice, first on line {self._lines[key]}"
-            raise InvalidFile(cause, line)
+            first = f", first on line {self._lines[key]}" if line else ""
+            raise InvalidFile(f"{_shown(key)} is in the file twice{first}", line)
         self._lines[key] = line
         self.kvs.append(KeyValue(key, value=kv.value, lease=kv.lease))
         return len(key) + len(kv.value)

@@ -19,6 +19,8 @@ MAX_FILE_BYTES: Final = 1536 << 10
 # The maximum file size if libyaml is unavailable. It is kept low because pure-Python PyYAML takes
 # about a microsecond per byte and cannot pause in the middle of a scalar.
 _MAX_FILE_BYTES_WITHOUT_LIBYAML: Final = 64 << 10
+# The same for TOML and .env files, whose parsers are also written in Python and cannot pause
+_MAX_SETTINGS_BYTES: Final = 32 << 10
 MAX_KEYS: Final = 50_000
 # The number of bytes parsed per step (about 1 ms of work)
 _STEP_BYTES: Final[StepSize] = 50_000
@@ -36,17 +38,20 @@ class KeyFileService(WaitingService):
         import yaml
 
         from pyetcd.v3.key_files.documents import InvalidFile, excerpt
+        from pyetcd.v3.key_files.formats import SETTINGS_FORMATS
         from pyetcd.v3.key_files.reading import KeyFileReader
 
-        limit = MAX_FILE_BYTES if yaml.__with_libyaml__ else _MAX_FILE_BYTES_WITHOUT_LIBYAML
-        if len(request.content) > limit:
-            raise _too_large(f"the file is larger than {limit >> 10} KiB")
         reader = KeyFileReader(
             request.content,
             prefix=request.prefix,
             strip=request.strip_prefix,
             file_name=request.name,
         )
+        limit = MAX_FILE_BYTES if yaml.__with_libyaml__ else _MAX_FILE_BYTES_WITHOUT_LIBYAML
+        if reader.format in SETTINGS_FORMATS:
+            limit = _MAX_SETTINGS_BYTES
+        if len(request.content) > limit:
+            raise _too_large(f"the file is larger than {limit >> 10} KiB")
 
         def steps() -> Iterator[None]:
             added = 0

@@ -95,7 +95,7 @@ def test_command_stops_at_whichever_write_loses_its_response(
 ):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
-    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 1)
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 1)
     monkeypatch.setattr("sys.stdin", io.StringIO("\nput k v\n\n\n" if command == "txn" else "y\n"))
     monkeypatch.setattr(click, "edit", lambda filename: Path(filename).write_text("edited"))
     Path("keys.json").write_text('{"a/1": "imported", "c": "imported"}')

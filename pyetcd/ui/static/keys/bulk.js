@@ -60,7 +60,9 @@ export class BulkChange {
 
   // Writes groups of changes (see batch.js), and offers to undo them, even after a failure halfway.
   // `ranges` cover the changed keys, in the order in which to undo them. `links` are shown after a success.
-  async write(groups, { verb, ranges, links = [] }) {
+  // Each group counts as `keysPerGroup` keys in the report.
+  async write(groups, { verb, ranges, links = [], keysPerGroup = 1 }) {
+    const total = groups.length * keysPerGroup;
     const revisions = new Set();
     let [done, refused] = [0, 0];
     let doubt = "";
@@ -68,16 +70,17 @@ export class BulkChange {
     try {
       await change(groups, (written, others, revision) => {
         if (written.length) revisions.add(revision);
-        done += written.length;
-        refused += others.length;
+        done += written.length * keysPerGroup;
+        refused += others.length * keysPerGroup;
         this.#status.textContent = `${keys(done)} ${verb} …`;
       });
     } catch (error) {
       if (error.mayBeApplied) doubt = ` More may have been written${done ? ", which Undo does not cover" : ""}.`;
       throw error;
     } finally {
-      const count = done === groups.length ? keys(done) : `${done.toLocaleString("en")} of ${keys(groups.length)}`;
-      const left = refused ? ` ${keys(refused)} left out, because someone changed them in the meantime.` : "";
+      const count = done === total ? keys(done) : `${done.toLocaleString("en")} of ${keys(total)}`;
+      const which = keysPerGroup > 1 ? "one of them" : "them";
+      const left = refused ? ` ${keys(refused)} left out, because someone changed ${which} in the meantime.` : "";
       const undo = ranges.map((range) => ({ ...range, only: [...revisions] }));
       const buttons = done ? [this.#button("Undo", () => this.revert(undo, "Redo")), ...links] : [];
       this.#show(`${count} ${verb}.${left}${doubt}`, buttons);

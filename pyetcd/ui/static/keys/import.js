@@ -1,22 +1,28 @@
 // Imports keys from a file, which the member parses with the same code as pyetcdctl.
 
 import { call } from "../api.js";
-import { changeButton, field } from "../dialog.js";
+import { changeButton, checkbox, field } from "../dialog.js";
 import { h } from "../dom.js";
 import { ApiError } from "../errors.js";
 import { prefixRange } from "../ranges.js";
-import { readAll, toEntry } from "./batch.js";
-import { describeChange, openBulkChange } from "./bulk.js";
+import { isAtomic, readAll, toEntry } from "./batch.js";
+import { SHOWN, describeChange, openBulkChange } from "./bulk.js";
 import { fromText, keys, toFileName, toLabel, toText } from "./names.js";
 
 // The member's limit; see pyetcd/v3/services/key_file.py.
 const MAX_FILE_BYTES = 1536 * 1024;
 const TOO_LARGE = "The file is larger than 1.5 MiB. Use pyetcdctl import for larger files.";
+const NOT_ATOMIC =
+  "This change does not fit one transaction. Import the file without deleting first, or use pyetcdctl import --prune.";
+const NO_SCOPE = "To delete keys, open a folder or add a prefix, and import at least one key into it.";
+const PAGE_KEYS = 500;
+const NAMED_KEYS = 10;
 
 // A button that lets the user choose a file to import into `folder`. The steps are drawn in `place`, and `onChange`
 // is called after each change.
 export function importButton({ place, folder = "", onChange }) {
-  const chosen = h("input", { type: "file", accept: ".json,.yaml,.yml", hidden: true, "aria-label": "File" });
+  // Any file can be chosen, because no list of extensions covers names such as .env.production.
+  const chosen = h("input", { type: "file", hidden: true, "aria-label": "File" });
   chosen.onchange = () => {
     const [file] = chosen.files;
     // Reset the input, so that the same file can be chosen again.
@@ -32,25 +38,28 @@ function showImport(file, { place, folder, onChange }) {
     { className: "content" },
     field("Remove this prefix from each name", { name: "strip" }),
     field("Then add this prefix", { name: "prefix" }),
+    checkbox("Delete the keys that the file lacks", { name: "prune", onchange: () => form.requestSubmit() }),
     h("div", { className: "row" }, h("button", {}, "Update preview")),
   );
-  const { strip, prefix } = form.elements;
+  const { strip, prefix, prune } = form.elements;
   const bulk = openBulkChange(place, { title: `Import ${file.name}`, form, onChange });
   const read = () => parse(file, fromText(strip.value), fromText(prefix.value));
+  const planFor = (parsed) =>
+    plan(parsed, { folder, scope: asFolder(fromText(prefix.value)) || folder, prunes: prune.checked }, bulk);
   form.onsubmit = (event) => {
     event.preventDefault();
-    bulk.preview(async () => plan(await read(), folder, bulk));
+    bulk.preview(async () => planFor(await read()));
   };
   bulk.preview(async () => {
     const parsed = await read();
     const names = parsed.entries.map(({ key }) => key);
-    if (names.some((name) => name.startsWith(folder))) return plan(parsed, folder, bulk);
+    if (names.some((name) => name.startsWith(folder))) return planFor(parsed);
     const { exported, isGuess } = exportedFolder(commonPrefix(names), file.name, folder);
     strip.value = toText(exported);
     prefix.value = toText(folder);
     const { entries, warnings } = await read();
     if (isGuess) warnings.push(`this assumes that ${toLabel(folder)} replaces ${toLabel(exported)} in each name`);
-    return plan({ entries, warnings }, folder, bulk);
+    return planFor({ entries, warnings });
   });
 }
 
@@ -89,34 +98,82 @@ function toBase64(file) {
   });
 }
 
-async function plan({ entries, warnings }, folder, bulk) {
+// Completes a prefix as the member does; see pyetcd/base/parsers/folder.py.
+const asFolder = (prefix) => (/(^|[/:._|#=,; -])$/.test(prefix) ? prefix : `${prefix}/`);
+
+// Returns the stored keys with a prefix that have no lease and are not among `entries`. Stops after more than SHOWN.
+async function findStale(prefix, entries) {
+  const named = new Set(entries.map(({ key }) => key));
+  const request = { ...prefixRange(prefix), keys_only: true, limit: PAGE_KEYS };
+  const stale = [];
+  for (;;) {
+    const { kvs = [], more } = await call("/v3/kv/range", request);
+    stale.push(...kvs.map(toEntry).filter(({ key, lease }) => !lease && !named.has(key)).map(({ key }) => key));
+    if (!more || stale.length > SHOWN) return stale;
+    request.key = btoa(`${atob(kvs.at(-1).key)}\0`);
+  }
+}
+
+// Returns a sentence about the keys that an import without deletions leaves behind, or "" if there are none.
+async function describeStale(prefix, entries) {
+  try {
+    const stale = await findStale(prefix, entries);
+    const names = stale.slice(0, NAMED_KEYS).map((key) => toLabel(key)).join(", ");
+    return names && `Not in the file, but kept: ${names}${stale.length > NAMED_KEYS ? " and more" : ""}.`;
+  } catch (error) {
+    // A user may be allowed to write the file's keys without being able to list their folder.
+    if (error instanceof ApiError) return `Cannot look for keys that the file lacks: ${error.message}`;
+    throw error;
+  }
+}
+
+async function planDeletions(prefix, entries) {
+  const stale = await findStale(prefix, entries);
+  if (stale.length > SHOWN) throw new ApiError(NOT_ATOMIC);
+  const found = (await readAll(stale)).filter((entry) => entry && !entry.lease);
+  return found.map((before) => ({ key: before.key, before, after: null }));
+}
+
+// `scope` is the prefix that the file describes. With `prunes`, its other keys are deleted in the same transaction.
+async function plan({ entries, warnings }, { folder, scope, prunes }, bulk) {
   // Skip leased keys. Without its lease, a lock's key would block the lock forever.
   const wanted = entries.filter(({ lease }) => !lease);
+  const hasScope = scope !== "" && wanted.some(({ key }) => key.startsWith(scope));
+  if (prunes && !hasScope) throw new ApiError(NO_SCOPE);
   const current = await readAll(wanted.map(({ key }) => key));
   // An existing key keeps its lease.
-  const changes = wanted
+  const puts = wanted
     .map(({ key, value }, at) => ({ key, before: current[at], after: { value, lease: current[at]?.lease } }))
     .filter(({ before, after }) => before?.value !== after.value);
-  const replaced = changes.filter(({ before }) => before).length;
+  const deletions = prunes ? await planDeletions(scope, entries) : [];
+  const changes = [...deletions, ...puts];
+  const singly = changes.map((change) => [change]);
+  if (prunes && !isAtomic(singly)) throw new ApiError(NOT_ATOMIC);
+  const replaced = puts.filter(({ before }) => before).length;
   const outside = changes.filter(({ key }) => !key.startsWith(folder)).length;
   const leased = entries.length - wanted.length;
   const summary = [
-    `${keys(changes.length - replaced)} new, ${keys(replaced)} changed, ${keys(wanted.length - changes.length)} unchanged.`,
+    `${keys(puts.length - replaced)} new, ${keys(replaced)} changed, ${keys(wanted.length - puts.length)} unchanged.`,
+    prunes && `${keys(deletions.length)} to delete from ${toLabel(scope)}.`,
     leased && `${keys(leased)} with a lease left out.`,
     outside && `Warning: this writes ${keys(outside)} outside ${toLabel(folder)}.`,
     ...warnings.map((warning) => `Warning: ${warning}.`),
+    hasScope && !prunes && (await describeStale(scope, entries)),
   ];
   const apply = () => {
     // Keep the range as narrow as possible, because an undo needs permission for all of it.
     const common = commonPrefix(changes.map(({ key }) => key));
     const ranges = [changes.length === 1 ? { key: btoa(common) } : prefixRange(common)];
-    return bulk.write(changes.map((change) => [change]), { verb: "written", ranges });
+    if (prunes) return bulk.write([changes], { verb: "written or deleted", ranges, keysPerGroup: changes.length });
+    return bulk.write(singly, { verb: "written", ranges });
   };
-  const label = `Write ${keys(changes.length)}${replaced ? `, replacing ${replaced.toLocaleString("en")}` : ""}`;
+  const writing = `Write ${keys(puts.length)}${replaced ? `, replacing ${replaced.toLocaleString("en")}` : ""}`;
+  const deleting = `${puts.length ? `${writing}, and delete` : "Delete"} ${keys(deletions.length)}`;
+  const label = deletions.length ? deleting : writing;
   return {
     summary: summary.filter(Boolean).join(" "),
     changes: changes.map(describeChange),
-    action: changes.length ? { label, isDangerous: replaced + outside > 0, apply } : null,
+    action: changes.length ? { label, isDangerous: replaced + outside + deletions.length > 0, apply } : null,
   };
 }
 

@@ -72,7 +72,7 @@ def run_with_write(etcd, line, position, key, value):
     ],
 )
 def test_write_survives_at_any_point_of_a_copy_in_batches(etcd, monkeypatch, command, key):
-    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 2)
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 2)
     for position in count(1):
         etcd.client.delete_prefix("")
         etcd.client.txn([], [Put(f"a/{name}", OLD) for name in "134"])
@@ -89,7 +89,7 @@ def test_write_survives_at_any_point_of_a_copy_in_batches(etcd, monkeypatch, com
 @pytest.mark.parametrize("guarded", [0, 2])
 @pytest.mark.parametrize("name", "124")
 def test_move_in_batches_never_silently_restores_a_deleted_key(etcd, monkeypatch, name, guarded):
-    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 2)
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 2)
     monkeypatch.setattr(copies, "_MAX_GUARDED_KEYS", guarded)
     etcd.client.txn([], [Put(f"a/{each}", OLD) for each in "1234"])
     assert run_with_write(etcd, "mv --overwrite --prefix a/ b/", 1, f"a/{name}", None) == 1
@@ -99,7 +99,7 @@ def test_move_in_batches_never_silently_restores_a_deleted_key(etcd, monkeypatch
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["mv", "cp"])
 def test_undo_of_batches_keeps_a_write_at_any_point(etcd, monkeypatch, capsys, command):
-    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 1)
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 1)
     for position in count(1):
         etcd.client.delete_prefix("")
         etcd.client.txn([], [Put(f"a/{name}", OLD) for name in "13"])
@@ -145,7 +145,7 @@ def test_nothing_is_written_if_a_preceding_request_times_out(etcd, monkeypatch, 
     (file := tmp_path / "keys.yaml").write_text("a: new")
     call, failed = ClusterClient.call, []
     revision = etcd.client.txn([], [Put(key, OLD) for key in ("a", "a/1")]).revision
-    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 1)
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 1)
     monkeypatch.setattr(ClusterClient, "call", fail_once)
     for position in count():
         positions = count()

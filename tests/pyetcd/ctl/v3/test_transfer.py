@@ -460,7 +460,7 @@ def test_lost_response_is_not_reported_as_unwritten(etcd, ctl, monkeypatch, erro
             raise error
         return response
 
-    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 1)
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 1)
     monkeypatch.setattr(ClusterClient, "call", fail_second_write)
     code, output = ctl("mv", "--prefix", "old/", "new/")
     assert (code, len(values(etcd.client, "new/"))) == (1, 1 + is_applied)
@@ -493,7 +493,7 @@ def test_signal_stops_a_move_where_it_can_be_undone(
     previous = signal.signal(number, handler)
     request.addfinalizer(lambda: signal.signal(number, previous))
     with monkeypatch.context() as patch:
-        patch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 1)
+        patch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 1)
         patch.setattr(ClusterClient, "call", signal_before_second_response)
         code = run(["--endpoints", etcd.url, "mv", "--prefix", "old/", "new/"])
     assert (code, len(values(etcd.client, "new/"))) == (128 + number if moved < 3 else 0, moved)
@@ -508,7 +508,7 @@ def test_signal_stops_a_move_where_it_can_be_undone(
 def test_import_writes_only_new_values_and_changes_no_lease(
     etcd, ctl, monkeypatch, tmp_path, flags
 ):
-    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 2)
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 2)
     lease, listed, expected = etcd.client.lease_grant(600), [], {}
     for old, own_lease, listed_lease in product((None, b"", b"old", b"new"), *[(0, lease)] * 2):
         key = f"k{len(listed)}"
@@ -526,7 +526,7 @@ def test_import_writes_only_new_values_and_changes_no_lease(
 
 @pytest.mark.slow
 def test_nothing_is_moved_if_any_key_is_forbidden_or_too_large(etcd_factory, monkeypatch, capsys):
-    monkeypatch.setattr("pyetcd.ctl.v3.transactions._MAX_NESTED", 2)
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 2)
     etcd = etcd_factory("--bcrypt-cost=4", "--max-request-bytes=2000")
     etcd.enable_auth("pw")
     etcd.client.user_add("ann", "pw")

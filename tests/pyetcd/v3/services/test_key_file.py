@@ -37,3 +37,10 @@ def test_file_is_parsed_in_steps_that_are_charged_to_its_client(client, monkeypa
 def test_invalid_file_is_rejected(client, monkeypatch, content: bytes, reason: str) -> None:
     monkeypatch.setattr(key_file, "MAX_KEYS", 999)
     assert reason in str(client.ask("KeyFile.Parse", ParseFileRequest(content)))
+
+
+@pytest.mark.parametrize("name", [".env", "app.toml"])
+def test_formats_whose_parsers_cannot_pause_have_a_lower_limit(client, name: str) -> None:
+    large = ParseFileRequest(b"a=1" + b" " * (32 << 10), name=name)
+    assert "larger than 32 KiB; use pyetcdctl" in str(client.ask("KeyFile.Parse", large))
+    assert client.ask("KeyFile.Parse", ParseFileRequest(b"a=1", name=name)).kvs[0].value == b"1"

@@ -1,0 +1,51 @@
+"""Parses a .env file as python-dotenv does, but skips no invalid line and expands no variable.
+
+Messages never quote a value, because these files often hold secrets.
+"""
+
+import re
+from collections.abc import Callable
+from io import StringIO
+from typing import Final
+
+from dotenv.parser import parse_stream
+
+from pyetcd.v3.key_files.documents import LOST_END, InvalidFile, Node, Steps, decoded, excerpt
+
+# python-dotenv would also take another language's comment sign as part of a name.
+_NAME: Final = re.compile(r"/?\w[\w./:-]*")
+_VARIABLE: Final = re.compile(r"\$\{\w")
+
+
+def parse_env(data: bytes, warn: Callable[[str], None]) -> Steps[Node]:
+    """Return a mapping of the file's variables. Raises InvalidFile if a line is malformed."""
+    variables: dict[str, Node] = {}
+    for name, value, original, is_invalid in parse_stream(StringIO(decoded(data), newline=None)):
+        yield len(original.string)
+        # The original text begins with the blank lines that precede the statement.
+        statement = original.string.lstrip()
+        line = original.line + original.string.count("\n") - statement.count("\n")
+        if is_invalid:
+            raise InvalidFile("expected NAME=value, with matching quotes if there are any", line)
+        if name is None:
+            continue
+        if value is None or not _NAME.fullmatch(name):
+            raise InvalidFile("expected NAME=value, or a comment that starts with #", line)
+        if earlier := variables.get(name):
+            warn(f"line {line}: {excerpt(name)} replaces its value from line {earlier.line}")
+        if doubt := _doubt(value, statement.partition("=")[2]):
+            warn(f"line {line}: the value of {excerpt(name)} {doubt}")
+        variables[name] = Node(line, value)
+    return Node(1, variables)
+
+
+def _doubt(value: str, written: str) -> str:
+    """Return why a value may not be what its author has meant, or "" if there is no reason."""
+    quote = written.lstrip()[:1]
+    if quote != "'" and _VARIABLE.search(value):
+        return "contains ${...}, which is not expanded; use single quotes if it is text"
+    if quote in ("\N{LEFT DOUBLE QUOTATION MARK}", "\N{LEFT SINGLE QUOTATION MARK}"):
+        return "keeps its typographic quotes"
+    if quote not in "'\"" and LOST_END.match(written, written.find(value) + len(value)):
+        return "ends at #, which starts a comment; quote it if it is text"
+    return ""

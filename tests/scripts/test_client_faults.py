@@ -190,13 +190,6 @@ def test_later_rounds_count_until_they_are_repeated_too(compare):
     assert len(compare("--confirm=3", "--again", pyetcd={}, etcd={})) == 2
 
 
-def test_allowance_for_passwords_does_not_apply_without_them(compare):
-    outcomes = {"pyetcd": {"ended_watches": 3}, "etcd": {"ended_watches": 1}}
-    assert len(compare("--only=quorum lost", "--secure", **outcomes)) == 2
-    with pytest.raises(SystemExit, match="1"):
-        compare("--only=quorum lost", **outcomes)
-
-
 @pytest.mark.parametrize(
     ("statuses", "attempts"), [([1, 0], 1), ([DISTURBED, 0, 0], 2), ([DISTURBED] * 9, 4)]
 )

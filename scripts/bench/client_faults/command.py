@@ -11,13 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from scripts.bench.client_faults.libraries import BUILD, GO_DRIVER, LIBRARIES, Library
-from scripts.bench.client_faults.report import (
-    ALLOWANCES,
-    SECURE_ALLOWANCES,
-    Cell,
-    render,
-    unexplained,
-)
+from scripts.bench.client_faults.report import ALLOWANCES, Cell, render, unexplained
 from scripts.bench.client_faults.trial import DISTURBED, Trial
 from scripts.bench.options import etcd_program, positive
 from scripts.harness import go_programs
@@ -68,7 +62,6 @@ def compare(faults: list[str], options: argparse.Namespace) -> bool:
     libraries = [library for library in chosen if library.can_be_secure or not options.secure]
     if not libraries:
         raise CannotRun("the chosen libraries do not work with --secure")
-    allowances = SECURE_ALLOWANCES if options.secure else ALLOWANCES
     with tempfile.TemporaryDirectory(prefix="failover-") as scratch:
         results = Path(options.results or scratch).resolve()
         planned = list(_plan(faults, libraries, results, options))
@@ -83,17 +76,17 @@ def compare(faults: list[str], options: argparse.Namespace) -> bool:
         # Saved rounds still count after the cell that caused them has received an allowance.
         doubtful = {trial.fault for trial in later if trial.outcomes()}
         for (fault, name), cell in _cells(trials).items():
-            if unexplained({(fault, name): cell}, allowances):
+            if unexplained({(fault, name): cell}, ALLOWANCES):
                 doubtful.add(fault)
         confirming = [trial for trial in later if trial.fault in doubtful]
         _complete(confirming, libraries, options)
         trials += confirming
         cells = _cells(trials)
         missing = sum(not trial.outcomes() for trial in trials)
-    print(render(cells, allowances))
+    print(render(cells, ALLOWANCES))
     if missing:
         print(f"- Incomplete: {missing} of {len(trials)} trials have failed or were not run")
-    return not missing and not unexplained(cells, allowances)
+    return not missing and not unexplained(cells, ALLOWANCES)
 
 
 def _cells(trials: list[Trial]) -> dict[tuple[str, str], Cell]:

@@ -31,11 +31,6 @@ ALLOWANCES: Final[Allowances] = {
     ("staggered cold start, 8 s", "Node"): {"ended_watches": 1},
     ("all disks stall, 20 s", "patient Go"): {"failed_requests": 3},
 }
-SECURE_ALLOWANCES: Final[Allowances] = {
-    **ALLOWANCES,
-    ("quorum lost, 5 s", "Go"): {"ended_watches": 2},
-    ("quorum lost, 5 s", "patient Go"): {"ended_watches": 2},
-}
 NOT_RUN: Final = "not run"
 # More would not fit a page.
 LIBRARIES_PER_TABLE: Final = 4

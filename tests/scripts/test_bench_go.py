@@ -45,7 +45,7 @@ def test_services_with_passwords_count_a_lost_lease_and_register_again():
         logins.enable_auth(member, users=2)
         with (
             go_load.running(program, "-services=3", "-users=2", member.client_url) as services,
-            Client(member.client_url, user="root", password="root") as client,
+            Client(member.client_url, username="root", password="root") as client,
         ):
             logins.require_calm(services)
             client.lease_revoke(client.get_prefix("services/").kvs[0].lease)

@@ -6,7 +6,7 @@ import logging
 import math
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Generic
+from typing import Any, Generic, cast
 
 from raft.errors import InvalidRequest, RaftError, TimedOut
 from raft.objects.handle import (
@@ -39,6 +39,10 @@ class Counter(Handle[S_co]):
     def get(self, *, timeout: float | None = None) -> Call[float]:
         """Return the total."""
         return self._read(lambda total: total, 0, timeout)
+
+    def local_get(self) -> float:
+        """Return this server's total without waiting. It may be stale; see `wait_until`."""
+        return cast("float", self._peek(0))
 
 
 class Dict(Handle[S_co], Generic[V, S_co]):
@@ -99,6 +103,15 @@ class Dict(Handle[S_co], Generic[V, S_co]):
             lambda values: {key: decode(text) for key, text in values.items()}, {}, timeout
         )
 
+    def local_get(self, key: str) -> V | None:
+        """Return this server's value without waiting. It may be stale; see `wait_until`."""
+        return cast("V | None", decode(self._peek({}).get(check_string(key, "key"))))
+
+    def local_copy(self) -> dict[str, V]:
+        """Return this server's contents without waiting. They may be stale; see `wait_until`."""
+        # Copy first, because the thread of a `BlockingServer` may change them meanwhile.
+        return {key: decode(text) for key, text in self._peek({}).copy().items()}
+
     async def _change_and_decode(self, action: str, *arguments: str, timeout: float | None) -> Any:
         return decode(await self._change(action, *arguments, timeout=timeout))
 
@@ -140,6 +153,10 @@ class Queue(Handle[S_co], Generic[V, S_co]):
         """Return the number of items."""
         return self._read(len, (), timeout)
 
+    def local_size(self) -> int:
+        """Return this server's length without waiting. It may be stale; see `wait_until`."""
+        return len(self._peek(()))
+
     async def _take(self, block: bool, timeout: float | None, taken: list[str]) -> Any:
         """Return an item, and add its encoded form to `taken`."""
         clock = asyncio.get_running_loop().time
@@ -166,7 +183,7 @@ class Queue(Handle[S_co], Generic[V, S_co]):
         if timeout is None or timeout > 0:
             with suppress(TimedOut):
                 return await self._server.wait_until(
-                    lambda: len(self._peek(())) > self._contenders, timeout=timeout
+                    lambda: self.local_size() > self._contenders, timeout=timeout
                 )
         return False
 

@@ -26,6 +26,7 @@ from typing import (
 from raft.errors import InvalidRequest, OutcomeUnknown, ProposalDropped, RaftError
 from raft.objects.state import NEW_ACTIONS, Objects
 from raft.server.blocking import BlockingServer
+from raft.server.conditions import is_evaluating
 from raft.server.server import Server
 
 # How long a write is retried if no `timeout` is given.
@@ -185,6 +186,11 @@ def operation(
 
     @functools.wraps(method)
     def call(self: Handle[Any], /, *arguments: P.args, **keywords: P.kwargs) -> Any:
+        if is_evaluating.get():
+            raise InvalidRequest(
+                f"`{method.__name__}` contacts the cluster, so a condition of `wait_until` cannot"
+                " call it; use `local_get`, `local_copy` or `local_size`"
+            )
         check_timeout(keywords.get("timeout"))
         prepared = method(self, *arguments, **keywords)
         work, abandon = prepared if isinstance(prepared, tuple) else (prepared, None)

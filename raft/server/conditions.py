@@ -2,6 +2,21 @@
 
 import asyncio
 from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Final, TypeVar
+
+T = TypeVar("T")
+
+# Lets calls that need to wait fail clearly inside a condition, which cannot wait
+is_evaluating: Final = ContextVar("is_evaluating", default=False)
+
+
+def evaluate(condition: Callable[[], T]) -> T:
+    token = is_evaluating.set(True)
+    try:
+        return condition()
+    finally:
+        is_evaluating.reset(token)
 
 
 class Conditions:
@@ -30,7 +45,7 @@ class Conditions:
         self._is_due = False
         for woken, condition in self._waiting.items():
             try:
-                if condition():
+                if evaluate(condition):
                     woken.set()
             except Exception:
                 woken.set()

@@ -16,7 +16,7 @@ from raft.moved import logger_name
 from raft.runtime.node import Leadership, Node
 from raft.runtime.peer_events import PeerEvents
 from raft.server.application import Runner
-from raft.server.conditions import Conditions
+from raft.server.conditions import Conditions, evaluate
 from raft.server.divergence.consistency_check import CHECK_KEY, ConsistencyCheck
 from raft.server.divergence.outcomes import REPORT_KEY, Outcomes
 from raft.server.divergence.state_check import StateCheck
@@ -162,7 +162,7 @@ class Run:
         """Return the first true result of `condition`. Raises Stopped if the run stops first."""
         while True:
             self.check()
-            if iscoroutine(result := condition()):
+            if iscoroutine(result := evaluate(condition)):
                 result.close()
                 raise InvalidRequest("the condition must return a value, not a coroutine")
             if result:

@@ -6,7 +6,7 @@ import collections
 import pytest
 
 import raft
-from raft.objects import Lock, Objects, Queue
+from raft.objects import Dict, Lock, Objects, Queue
 from raft.testing import Cluster
 from tests.raft.server.applications import Counter
 from tests.support.virtual_time import virtual
@@ -139,3 +139,20 @@ async def test_wait_for_a_lock_lasts_until_its_timeout_or_the_expiry_of_the_leas
             await asyncio.wait_for(lock.acquire(timeout=1), 1.1)
         await asyncio.wait_for(lock.acquire(), 2.3)
         await lock.release()
+
+
+@virtual
+async def test_conditions_read_objects_locally_and_cannot_ask_the_cluster() -> None:
+    async with Cluster(Objects) as cluster:
+        _, server = await roles(cluster)
+        flags, jobs = Dict(server, "flags"), Queue(server, "jobs")
+        visits = raft.objects.Counter(server, "visits")
+
+        def read():
+            return flags.local_get("on"), flags.local_copy(), jobs.local_size(), visits.local_get()
+
+        assert read() == (None, {}, 0, 0)
+        with pytest.raises(raft.InvalidRequest, match="use `local_get`"):
+            await server.wait_until(lambda: flags.get("on") == [1], timeout=5)
+        waiting = server.wait_until(lambda: read() == ([1], {"on": [1]}, 1, 2), timeout=5)
+        await asyncio.gather(waiting, flags.set("on", [1]), jobs.put("job"), visits.add(2))

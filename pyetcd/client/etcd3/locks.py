@@ -3,6 +3,7 @@
 The holder creates the key `/locks/NAME`, with a value of its own and a lease. There is no queue.
 """
 
+import logging
 import uuid
 from contextlib import suppress
 from typing import Self
@@ -23,6 +24,8 @@ from pyetcd.client.etcd3.utils import Text, to_bytes
 from pyetcd.client.etcd3.watch import WatchMethods
 from pyetcd.client.v3.watch_connection import CannotResume
 
+log = logging.getLogger(__name__)
+
 
 class Lock:
     """A distributed lock, which expires after `ttl` seconds unless it is refreshed.
@@ -41,6 +44,7 @@ class Lock:
         self.key: Text = prefix + name if isinstance(name, str) else to_bytes(prefix) + name
         self.uuid = uuid.uuid4().bytes
         self.lease: Lease | None = None
+        self._has_warned = False
 
     def __enter__(self) -> Self:
         self.acquire(timeout=None)
@@ -81,6 +85,11 @@ class Lock:
                 with suppress(Etcd3Exception, RpcError):
                     lease.revoke()
         ((_, holder),) = results[0]
+        if not holder.lease_id and not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "the key %r has no lease, so its lock is taken until it is deleted", self.key
+            )
         return int(holder.response_header.revision)
 
     def release(self) -> bool:

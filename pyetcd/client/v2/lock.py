@@ -9,6 +9,7 @@ the protected resource as a fencing token, so that the resource can reject forme
 """
 
 import asyncio
+import logging
 import math
 import secrets
 from contextlib import suppress
@@ -25,6 +26,8 @@ from pyetcd.client.v2.client import Client
 from pyetcd.client.v2.watch import wait_for_change
 from pyetcd.client.v2.wire import Node
 from pyetcd.protocol.v2_errors import EtcdError, KeyExists, KeyNotFound
+
+log = logging.getLogger(__name__)
 
 DEFAULT_TTL_SECONDS: Final = 30
 # The delay before a program watches its own key, which spares briefly held locks the requests
@@ -172,6 +175,7 @@ class _Candidate:
         A waiter ignores all other keys except the one just before its own, so a release wakes only
         one waiter.
         """
+        reported = ""
         while not self._stopped.is_set():
             try:
                 listing = await self._client.get(self._directory, quorum=True)
@@ -190,7 +194,14 @@ class _Candidate:
             if not older:
                 self._is_first = True
                 return
-            changed = wait_for_change(self._client, older[max(older)], listing.etcd_index)
+            nearest = max(older)
+            ahead = next(node for node in listing.node.nodes if node.created_index == nearest)
+            if not ahead.expiration and ahead.key != reported:
+                reported = ahead.key
+                log.warning(
+                    "the key %r has no TTL, so it holds the lock until it is deleted", ahead.key
+                )
+            changed = wait_for_change(self._client, ahead.key, listing.etcd_index)
             await first_of(changed, self._stopped.wait())
         raise LockLost(f"{self.key} was removed")
 

@@ -10,6 +10,10 @@ from typing import Final
 
 from pyetcd.client.v3.wire import Get, KeyValue, Listing, counted, end_of
 
+NO_LEASE: Final = (
+    "the key {!r} has no lease, so it counts as a holder until it is deleted;"
+    " store other data outside {}/"
+)
 _READER: Final = "read-"
 
 

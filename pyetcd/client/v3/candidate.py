@@ -8,6 +8,7 @@ Every candidate has a key of its own, so a delayed request of one can never affe
 """
 
 import asyncio
+import logging
 import secrets
 from contextlib import nullcontext, suppress
 from typing import Final
@@ -15,16 +16,20 @@ from typing import Final
 from pyetcd.client.cleanup import Cleanup
 from pyetcd.client.errors import ClientError, LeaseNotFound, Refused, Unavailable
 from pyetcd.client.renewal import RENEWALS_PER_TTL
-from pyetcd.client.v3.admission import Admission
+from pyetcd.client.v3.admission import NO_LEASE, Admission
 from pyetcd.client.v3.deletion import watch_for_deletion
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.kv import execute
 from pyetcd.client.v3.lease import Lease
 from pyetcd.client.v3.queue_view import WATCH_RETRY_SECONDS, wait_for_slot
-from pyetcd.client.v3.tenure import LeaseLost, Tenure, first_of
+from pyetcd.client.v3.tenure import LeaseLost, Tenure, first_of, running
 from pyetcd.client.v3.wire import Compare, Delete, Get, KeyValue, Put, Txn, TxnResult
 from pyetcd.protocol.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
 
+log = logging.getLogger(__name__)
+
+# How long a candidate waits behind a key before it checks whether that can ever expire
+_PATIENCE_SECONDS: Final = 1.0
 # How long a lock is held before its holder starts to watch the key. Most are released sooner.
 _UNWATCHED_SECONDS: Final = 0.25
 # The first interval at which the client looks for a key that has reappeared after its cleanup
@@ -64,6 +69,8 @@ class Candidate:
         self._blockers: list[KeyValue] = []
         self._revision = 0
         self._was_lost = False
+        # The keys in the way whose lease has been looked up
+        self._inspected: set[str] = set()
         # Whether a request that creates the key may still be on its way
         self._is_in_doubt = False
 
@@ -96,15 +103,30 @@ class Candidate:
 
     async def wait(self) -> None:
         """Wait until the candidate is admitted. Raises LeaseLost if it loses its place."""
-        limit = self._admission.limit
         while not self.is_admitted:
-            if limit == 1:
-                # Watching only the nearest key in the way makes a release wake only one waiter.
-                await self._wait_for_deletion(self._blockers[0], self._revision)
-            else:
-                own = KeyValue(self.key, create_revision=self.token)
-                await wait_for_slot(self._gateway, self._name, limit, own, self._check_seconds)
+            with running(self._warn_of_permanent_blockers()):
+                await self._wait_for_blockers()
             await self._gateway.until_answered(self._read_queue)
+
+    async def _wait_for_blockers(self) -> None:
+        if (limit := self._admission.limit) == 1:
+            # Watching only the nearest key in the way makes a release wake only one waiter.
+            await self._wait_for_deletion(self._blockers[0], self._revision)
+        else:
+            own = KeyValue(self.key, create_revision=self.token)
+            await wait_for_slot(self._gateway, self._name, limit, own, self._check_seconds)
+
+    async def _warn_of_permanent_blockers(self) -> None:
+        for key in [kv.key for kv in self._blockers if not kv.lease]:
+            while key not in self._inspected:
+                await asyncio.sleep(_PATIENCE_SECONDS)
+                # The queue is read without values, and etcd 3.7 then omits the leases too.
+                with suppress(ClientError):
+                    kv = (await execute(self._gateway, Txn([], [Get(key)]))).found[0]
+                    self._inspected.add(key)
+                    if kv is not None and not kv.lease:
+                        noun, reason = self._admission.noun, NO_LEASE.format(key, self._name)
+                        log.warning("waiting for the %s %s: %s", noun, self._name, reason)
 
     async def guard(self) -> None:
         """End the tenure when the key is deleted."""

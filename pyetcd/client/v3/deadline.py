@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from pyetcd.client.errors import with_hint
+from pyetcd.client.v3.admission import NO_LEASE
 from pyetcd.client.v3.leader_probe import LeaderProbe
 from pyetcd.client.v3.tenure import running
 from pyetcd.client.v3.wire import KeyValue
@@ -78,7 +79,10 @@ class Deadline:
             # etcd's own clients leave the value empty.
             name = owner.value[:_OWNER_BYTES].decode(errors="replace") or owner.key
             text = with_hint(text, f"last known owner: {name!r}")
-        return TimeoutError(text)
+        error = TimeoutError(text)
+        if owner is not None and not owner.lease:
+            error.add_note(NO_LEASE.format(owner.key, self._name))
+        return error
 
     async def _expire_if_silent(self, limit: asyncio.Timeout, ends_at: float) -> None:
         """Make `limit` expire once the deadline has passed and the cluster does not work."""

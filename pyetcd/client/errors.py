@@ -15,6 +15,11 @@ FORKED: Final = (
     " cannot be used here; create them after the fork"
 )
 NO_QUORUM: Final = "the cluster may have lost quorum; for a diagnosis, run: pyetcdctl health"
+# How servers reject a user name or password
+BAD_LOGINS: Final = (
+    "etcdserver: authentication failed, invalid user ID or password",
+    "auth: authentication failed, password was given for no password user",
+)
 # Texts from etcd or pyetcd that suggest that a member is running but cannot reach a quorum
 _QUORUM_TEXTS: Final = (
     "there is no connection available",
@@ -143,6 +148,8 @@ class Attempt:
     # True if the client could not connect to the endpoint.
     unreachable: bool = True
     symptom: Symptom | None = field(default=None, compare=False, repr=False)
+    # True if the member rejected the client's certificate, or has one from an unknown CA.
+    is_untrusted: bool = field(default=False, compare=False, repr=False)
 
 
 def _suggests_no_quorum(attempt: Attempt) -> bool:

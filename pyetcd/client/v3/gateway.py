@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from pyetcd.client.endpoints import Endpoints
-from pyetcd.client.errors import NotEtcd, Refused, refusal
+from pyetcd.client.errors import BAD_LOGINS, NotEtcd, Refused, bare, refusal
 from pyetcd.client.forks import PerProcess
 from pyetcd.client.grpc.methods import rpc_of
 from pyetcd.client.idempotence import is_idempotent
@@ -22,6 +22,7 @@ from pyetcd.client.request import (
     reason_in,
 )
 from pyetcd.client.transport import NEEDS_LEADER
+from pyetcd.client.v3.login_backoff import LoginBackoff
 from pyetcd.client.v3.streams import JsonLines
 from pyetcd.protocol.messages import DecodeError, Message
 from pyetcd.protocol.messages.rpc import (
@@ -60,11 +61,16 @@ class GatewayClient:
         # Whether a token has been requested yet
         self._has_asked = False
         self._logins = PerProcess(_create_lock)
+        self._backoff = LoginBackoff()
         self._backgrounds = PerProcess(partial(_create_background, endpoints))
 
     @property
     def background(self) -> "Background":
         return self._backgrounds.get()
+
+    def absolute(self, key: bytes) -> bytes:
+        """Return a key as the cluster stores it, with the prefixes of any namespaces."""
+        return key
 
     async def call(
         self,
@@ -193,6 +199,7 @@ class GatewayClient:
             credentials = self._endpoints.credentials
             if credentials is None or self._endpoints.authorization != old_token:
                 return
+            self._backoff.check()
             login = checked(AuthenticateRequest, name=credentials[0], password=credentials[1])
             # etcd 3.7 rejects even a login if it carries an invalid token.
             answer = await self._endpoints.send(_request(login)._replace(is_anonymous=True))
@@ -200,7 +207,13 @@ class GatewayClient:
                 # Drop the old token, which the server would now reject.
                 self._endpoints.authorization = ""
                 return
-            content = _content(_accepted(answer), AuthenticateResponse)
+            try:
+                content = _content(_accepted(answer), AuthenticateResponse)
+            except Refused as error:
+                if bare(error.message).startswith(BAD_LOGINS):
+                    self._backoff.record(error)
+                raise
+            self._backoff.reset()
             self._endpoints.authorization = (await decode(AuthenticateResponse, content)).token
 
 

@@ -36,6 +36,9 @@ class Namespace(GatewayClient):
     def background(self) -> Background:
         return self._outer.background
 
+    def absolute(self, key: bytes) -> bytes:
+        return self._outer.absolute(self._prefix + key)
+
     async def call(self, message: Message, kind: type[M], **options: Any) -> M:
         response = await self._outer.call(self._with_prefix(message), kind, **options)
         # These two responses can list keys outside the namespace.

@@ -9,6 +9,7 @@ from typing import Any, Final, Self, TypeAlias, TypeVar
 
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import (
+    BAD_LOGINS,
     NO_QUORUM,
     BadSetting,
     ClientError,
@@ -28,10 +29,6 @@ from pyetcd.ctl.v3.routes import route_of
 from pyetcd.protocol.messages import Message
 
 DEFAULT_ENDPOINTS: Final = ("127.0.0.1:2379",)
-_BAD_LOGINS: Final = (
-    "etcdserver: authentication failed, invalid user ID or password",
-    "auth: authentication failed, password was given for no password user",
-)
 # Hints printed on the line after an error, keyed by the error's type or message.
 _HINTS: Final[dict[type | str, str]] = {
     TimeoutError: NO_QUORUM,
@@ -247,7 +244,7 @@ def failure(reason: Exception | str, code: int = Exit.ERROR, hint: str = "") -> 
     notes = getattr(reason, "__notes__", [])
     hint = hint or hint_for(reason)
     lines = [f"Error: {describe(reason)}", *notes, hint]
-    code = Exit.BAD_CONNECTION if str(reason) in _BAD_LOGINS else code
+    code = Exit.BAD_CONNECTION if str(reason) in BAD_LOGINS else code
     return Failed(code, "".join(f"{line}\n" for line in lines if line))
 
 

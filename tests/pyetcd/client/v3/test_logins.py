@@ -9,6 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from pyetcd.base.system import real_time
 from pyetcd.client import ClientError, Refused, Unavailable
 from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.request import Answer
@@ -214,3 +215,33 @@ async def test_local_ui_keeps_the_logins_of_its_pages_apart():
     assert all(page["header"] == {} and page["token"] not in tokens for page in pages)
     assert [await logins.token(page["token"]) for page in pages] == tokens
     assert [await logins.token("unknown"), await logins.token("")] == ["unknown", "1"]
+
+
+WRONG_PASSWORD = "authentication failed, invalid user ID or password"
+
+
+async def test_rejected_password_backs_off_until_it_is_accepted_again(monkeypatch):
+    member, now = Member(), 0.0
+    monkeypatch.setattr(real_time, "monotonic", lambda: now)
+    for _ in range(2):
+        member.login_faults = [refusal(WRONG_PASSWORD)] * 1000
+        for _ in range(240):
+            now += 0.5
+            with pytest.raises(Refused, match=WRONG_PASSWORD):
+                await Namespace(member.gateway, "view/").log_in(member.authorization)
+        assert 18 <= 1000 - len(member.login_faults) <= 24
+        member.login_faults, now = [], now + 10
+        await member.gateway.log_in(member.authorization)
+    assert member.logins == 2
+
+
+@pytest.mark.parametrize(("reason", "count"), [(WRONG_PASSWORD, 5), ("no leader; try again", 20)])
+async def test_few_rejections_and_other_failures_do_not_delay_a_login(reason, count, monkeypatch):
+    member, now = Member(), 0.0
+    monkeypatch.setattr(real_time, "monotonic", lambda: now)
+    member.login_faults = [refusal(reason)] * count
+    for _ in range(count):
+        now += 1
+        with pytest.raises(Refused):
+            await put(member.gateway)
+    await put(member.gateway)

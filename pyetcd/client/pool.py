@@ -11,7 +11,13 @@ from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import Attempt, Closed, Symptom
 from pyetcd.client.http import BadAnswer, Connection, S, etcd_index
 from pyetcd.client.lines import Lines
-from pyetcd.client.reasons import is_tls_error, reason_of, refuses_certificate, symptom_of
+from pyetcd.client.reasons import (
+    is_tls_error,
+    lacks_trust,
+    reason_of,
+    refuses_certificate,
+    symptom_of,
+)
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import (
     CONTINUE_SECONDS,
@@ -231,7 +237,8 @@ class Pool(ABC, Generic[S]):
         # An error without an errno, such as a clean close, means that the server was reachable.
         unreachable = isinstance(error, OSError) and bool(error.errno) and not is_tls_error(error)
         symptom = symptom_of(error, is_connected=True)
-        return NoAnswer(Attempt(endpoint, reason_of(error, endpoint), unsent, unreachable, symptom))
+        reason = reason_of(error, endpoint)
+        return NoAnswer(Attempt(endpoint, reason, unsent, unreachable, symptom, lacks_trust(error)))
 
     def _failure(
         self, endpoint: str, address: Address, connection: Connection[S] | None, error: Exception

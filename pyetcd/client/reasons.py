@@ -88,6 +88,11 @@ def refuses_certificate(error: Exception) -> bool:
     return "_ALERT_" in text and ("CERTIFICATE" in text or "UNKNOWN_CA" in text)
 
 
+def lacks_trust(error: Exception) -> bool:
+    """Return whether the client needs another certificate or CA to talk to this server."""
+    return refuses_certificate(error) or getattr(error, "verify_code", 0) in _UNKNOWN_AUTHORITY
+
+
 def reason_of(error: Exception, endpoint: str) -> str:
     """Explain why a request on an established connection did not get a complete response."""
     # Windows reports an abort if a request was sent after the server had closed the connection.

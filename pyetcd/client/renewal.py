@@ -56,6 +56,8 @@ class Renewal:
         self._ttl_seconds = 0.0
         # When a renewal last succeeded only on a retry, or only after the next one was due
         self._recovered_at = -math.inf
+        # Whether a member has responded that there is nothing left to renew
+        self.is_gone = False
         self.origin = Origin()
 
     @property
@@ -73,6 +75,7 @@ class Renewal:
     def start(self, asked_at: float, ttl_seconds: float) -> None:
         """Record a TTL that was granted to a request sent at `asked_at`, on the monotonic clock."""
         self._renewed_at, self._ttl_seconds = asked_at, ttl_seconds
+        self.is_gone = not ttl_seconds
 
     def stop(self) -> None:
         """Count the TTL as expired from now on."""
@@ -89,6 +92,14 @@ class Renewal:
             if race.winner.done():
                 asked_at, ttl_seconds, _ = race.winner.result()
                 self.start(asked_at, ttl_seconds)
+
+    async def revive(self, renewals: "Renewals", renew: Renew) -> None:
+        """Renew a TTL that has expired here, however long it takes until a member responds."""
+        with renewals.race(renew) as race:
+            await asyncio.wait([race.winner])
+        asked_at, ttl_seconds, _ = race.winner.result()
+        self.start(asked_at, ttl_seconds)
+        self._recovered_at = time.monotonic()
 
     async def run(
         self, renewals: "Renewals", renew: Renew, renew_lazily: Renew | None = None

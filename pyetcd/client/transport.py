@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, Protocol, TypeAlias
 from urllib.parse import unquote, urlsplit
 
 from pyetcd.client.errors import Attempt, NotEtcd, Symptom
-from pyetcd.client.reasons import is_tls_error, not_connected, symptom_of
+from pyetcd.client.reasons import is_tls_error, lacks_trust, not_connected, symptom_of
 from pyetcd.client.request import Answer, EndpointRequest, reason_in
 
 # A callback that receives X-Etcd-Index as soon as the response headers arrive
@@ -130,7 +130,12 @@ class Address(NamedTuple):
         # As in etcdctl, TLS errors do not count as unreachable.
         return NoAnswer(
             Attempt(
-                endpoint, reason, unsent=True, unreachable=not is_tls_error(error), symptom=symptom
+                endpoint,
+                reason,
+                unsent=True,
+                unreachable=not is_tls_error(error),
+                symptom=symptom,
+                is_untrusted=lacks_trust(error),
             )
         )
 

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from pyetcd.client.v3.lock import Lock
     from pyetcd.client.v3.mapping import AsyncMapping, BlockingMapping, LiveMapping
     from pyetcd.client.v3.past import Change, Reverted
+    from pyetcd.client.v3.settings.last_good import InvalidSettings
+    from pyetcd.client.v3.settings.live import AsyncSettings, BlockingSettings, LiveSettings
     from pyetcd.client.v3.stm import AsyncStm, ConditionFailed, Stm
     from pyetcd.client.v3.watch import AsyncWatch, Batch, Compacted, Watch
     from pyetcd.client.v3.wire import (
@@ -60,6 +62,9 @@ __all__ = [
     "LiveMapping",
     "BlockingMapping",
     "AsyncMapping",
+    "LiveSettings",
+    "BlockingSettings",
+    "AsyncSettings",
     "Member",
     "Status",
     "Alarm",
@@ -67,6 +72,7 @@ __all__ = [
     "LeaseLost",
     "Compacted",
     "ConditionFailed",
+    "InvalidSettings",
 ]
 
 # Maps each name to its module, which is imported on first use so that pyetcdctl starts faster.
@@ -79,6 +85,8 @@ _MODULES: Final = {
     "Lock": "lock",
     **dict.fromkeys(("AsyncLeaderJob", "LeaderJob"), "leader_job"),
     **dict.fromkeys(("AsyncMapping", "BlockingMapping", "LiveMapping"), "mapping"),
+    **dict.fromkeys(("AsyncSettings", "BlockingSettings", "LiveSettings"), "settings.live"),
+    "InvalidSettings": "settings.last_good",
     **dict.fromkeys(("Change", "Reverted"), "past"),
     **dict.fromkeys(("AsyncStm", "ConditionFailed", "Stm"), "stm"),
     **dict.fromkeys(("AsyncWatch", "Batch", "Compacted", "Watch"), "watch"),

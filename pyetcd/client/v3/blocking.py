@@ -4,6 +4,7 @@ Each method calls the `AsyncClient` method of the same name. `make client` gener
 They are checked in, because editors and documentation tools only read source code.
 """
 
+import os
 import ssl
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Final, Self, TypeVar, Unpack
@@ -18,6 +19,8 @@ from pyetcd.client.v3.leader_job import AsyncLeaderJob, LeaderJob
 from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease
 from pyetcd.client.v3.lock import Lock
 from pyetcd.client.v3.mapping import BlockingMapping, OnChange
+from pyetcd.client.v3.settings.last_good import Parse, Parsed
+from pyetcd.client.v3.settings.live import BlockingSettings
 from pyetcd.client.v3.stm import Stm, run_blocking
 from pyetcd.client.v3.watch import Watch
 from pyetcd.client.v3.wire import (
@@ -131,6 +134,29 @@ class Client(BlockingAdmin):
         mapping = self._run(self._client._map(BlockingMapping, prefix, callback))
         mapping.client, mapping._run_on_loop = self, self._run
         return mapping
+
+    def settings(
+        self,
+        prefix: Key,
+        parse: Parse[Parsed],
+        *,
+        cache_file: str | os.PathLike[str] | None = None,
+    ) -> BlockingSettings[Parsed]:
+        """Return an application's settings, which `parse` builds from the keys under `prefix`.
+
+        `parse` receives the keys of one revision, without the prefix, and their values as strings.
+        It is called now, and in a background thread after each change. Its result becomes the
+        `value` of the returned object. If it raises an exception, the previous value stays.
+
+        The accepted keys are saved in `cache_file`. If the cluster does not provide valid settings
+        within two seconds, the program starts from that file, and catches up later.
+
+        Without a usable file, this raises Unavailable or InvalidSettings instead. Rejected
+        credentials always raise Refused, or for a certificate, Unavailable.
+        """
+        gateway, cancel_on_close = self._client._gateway, self._client._cancel_on_close
+        settings = BlockingSettings(gateway, cancel_on_close, prefix, parse, cache_file)
+        return settings._open(self._run, self._find_loop)
 
     def run_as_leader(
         self,
@@ -408,15 +434,26 @@ class Client(BlockingAdmin):
         return self._enter(self._client.lease(ttl_seconds))
 
     def register(
-        self, key: Key, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
+        self,
+        key: Key,
+        value: str | bytes,
+        *,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+        required: bool = True,
     ) -> Block[None]:
         """Keep a key alive for the duration of a `with` block. Useful for service discovery.
 
         The key is deleted when the block exits, or after `ttl_seconds` if the program crashes. If
         the key expires or is deleted in the meantime, the client creates it again at once. It
         leaves the key alone while another program has overwritten it.
+
+        If the first attempt fails, its error is raised. With `required=False`, the block starts
+        within two seconds even if the cluster is unavailable, and the client keeps trying. Invalid
+        arguments and rejected credentials are still raised.
         """
-        return self._enter(self._client.register(key, value, ttl_seconds=ttl_seconds))
+        return self._enter(
+            self._client.register(key, value, ttl_seconds=ttl_seconds, required=required)
+        )
 
     def lock(
         self,

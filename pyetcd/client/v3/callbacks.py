@@ -16,6 +16,10 @@ T = TypeVar("T")
 _NEEDS_ASYNC_CLIENT: Final = "Client cannot run a coroutine function as {}; use AsyncClient"
 
 
+class CallbackMisuse(TypeError):
+    """A callback has done something that is impossible in its thread."""
+
+
 class Helper:
     """A thread for blocking work. Unlike an executor, it works after the main thread has exited."""
 
@@ -86,10 +90,12 @@ def in_thread(
         try:
             result = callback(argument)
         except (SystemExit, KeyboardInterrupt) as error:  # These would stop the client's loop.
-            raise RuntimeError(f"{role} runs in a thread, so it cannot exit the program") from error
+            raise CallbackMisuse(
+                f"{role} runs in a thread, so it cannot exit the program"
+            ) from error
         # A lambda or a callable object shows its kind only when it is called.
         if inspect.iscoroutine(result):
             result.close()
-            raise TypeError(_NEEDS_ASYNC_CLIENT.format(role))
+            raise CallbackMisuse(_NEEDS_ASYNC_CLIENT.format(role))
 
     return partial(Helper().run, call)

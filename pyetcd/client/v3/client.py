@@ -5,6 +5,7 @@
 
 import asyncio
 import copy
+import os
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
@@ -29,7 +30,9 @@ from pyetcd.client.v3.mapping import AsyncMapping, LiveMapping, OnChange
 from pyetcd.client.v3.mirror import Mirror
 from pyetcd.client.v3.namespace import Limited, Namespace
 from pyetcd.client.v3.past import Past
-from pyetcd.client.v3.registration import stay_registered, warning_if_stopped
+from pyetcd.client.v3.registration import Registration, Registry
+from pyetcd.client.v3.settings.last_good import Parse, Parsed
+from pyetcd.client.v3.settings.live import AsyncSettings
 from pyetcd.client.v3.stm import AsyncStm, run
 from pyetcd.client.v3.watch import AsyncWatch, EventStream
 from pyetcd.client.v3.wire import (
@@ -109,8 +112,9 @@ class AsyncClient(LeaseCalls, Past, Admin):
                 " if a client certificate says who the user is"
             )
         super().__init__(GatewayClient(self._endpoints))
-        # The background tasks that keep each mapping and registration up to date
+        # The background tasks that keep mappings, settings and registrations up to date
         self._tasks: PerProcess[set[asyncio.Task[None]]] = PerProcess(set)
+        self._registry: PerProcess[Registry] = PerProcess(dict)
         self._jobs: PerProcess[set[AsyncLeaderJob]] = PerProcess(set)
         # If this client is a view, the client from which it was created
         self._owner: Self | None = None
@@ -435,6 +439,28 @@ class AsyncClient(LeaseCalls, Past, Admin):
         self._cancel_on_close(mapping.task)
         return mapping
 
+    async def settings(
+        self,
+        prefix: Key,
+        parse: Parse[Parsed],
+        *,
+        cache_file: str | os.PathLike[str] | None = None,
+    ) -> AsyncSettings[Parsed]:
+        """Return an application's settings, which `parse` builds from the keys under `prefix`.
+
+        `parse` receives the keys of one revision, without the prefix, and their values as strings.
+        It is called now, and in a background thread after each change. Its result becomes the
+        `value` of the returned object. If it raises an exception, the previous value stays.
+
+        The accepted keys are saved in `cache_file`. If the cluster does not provide valid settings
+        within two seconds, the program starts from that file, and catches up later.
+
+        Without a usable file, this raises Unavailable or InvalidSettings instead. Rejected
+        credentials always raise Refused, or for a certificate, Unavailable.
+        """
+        settings = AsyncSettings(self._gateway, self._cancel_on_close, prefix, parse, cache_file)
+        return await settings._open()
+
     def _cancel_on_close(self, task: asyncio.Task[None]) -> None:
         self._tasks.get().add(task)
         task.add_done_callback(self._tasks.get().discard)
@@ -453,26 +479,34 @@ class AsyncClient(LeaseCalls, Past, Admin):
 
     @async_block
     async def register(
-        self, key: Key, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
+        self,
+        key: Key,
+        value: str | bytes,
+        *,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+        required: bool = True,
     ) -> AsyncIterator[None]:
         """Keep a key alive for the duration of an `async with` block. Useful for service discovery.
 
         The key is deleted when the block exits, or after `ttl_seconds` if the program crashes. If
         the key expires or is deleted in the meantime, the client creates it again at once. It
         leaves the key alone while another program has overwritten it.
+
+        If the first attempt fails, its error is raised. With `required=False`, the block starts
+        within two seconds even if the cluster is unavailable, and the client keeps trying. Invalid
+        arguments and rejected credentials are still raised.
         """
-        registered = asyncio.get_running_loop().create_future()
-        task = asyncio.create_task(
-            stay_registered(self._gateway, key, value, ttl_seconds, registered)
+        registration = Registration(
+            self._gateway, self._registry.get(), key, value, ttl_seconds, is_required=required
         )
-        self._cancel_on_close(task)
+        self._cancel_on_close(registration.task)
         try:
-            await registered
-            with warning_if_stopped(task, key):
+            await registration.wait_started()
+            with registration.warning_if_stopped():
                 yield
         finally:
-            task.cancel()
-            await asyncio.wait([task])
+            registration.task.cancel()
+            await asyncio.wait([registration.task])
 
     # ----------------------------------------------------------------------- locks and elections
 

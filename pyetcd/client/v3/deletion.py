@@ -1,17 +1,25 @@
 """Waits for the deletion of a key, on behalf of locks and registrations."""
 
+from collections.abc import Callable
 from contextlib import closing, suppress
 from typing import Final
 
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.watch_connection import Compacted, WatchConnection
-from pyetcd.client.v3.wire import Key, range_of
+from pyetcd.client.v3.wire import Key, KeyValue, range_of
 
 # Marks a client's watch on its own key, so that the test fixtures can tell it from the program's
 OWN_KEY_WATCH_ID: Final = 0x6C6F636B << 32
 
 
-async def watch_for_deletion(gateway: GatewayClient, key: Key, after: int, *, is_own: bool) -> bool:
+async def watch_for_deletion(
+    gateway: GatewayClient,
+    key: Key,
+    after: int,
+    *,
+    is_own: bool,
+    on_put: Callable[[KeyValue], None] = lambda _: None,
+) -> bool:
     """Return True when a key is deleted after a revision, or False if that may have been missed.
 
     Raises Refused if the watch is rejected, and Unavailable if it cannot be opened.
@@ -20,7 +28,9 @@ async def watch_for_deletion(gateway: GatewayClient, key: Key, after: int, *, is
     connection = WatchConnection(gateway, range_of(key, False), after=after, watch_id=watch_id)
     with closing(connection), suppress(Compacted):
         await connection.open()
-        while not any(event.is_deletion for event in (await connection.next()).events):
-            pass
-        return True
+        while True:
+            for event in (await connection.next()).events:
+                if event.is_deletion:
+                    return True
+                on_put(event.kv)
     return False

@@ -59,6 +59,8 @@ class Lease:
         self._was_missing = False
         # How long a cleanup is worth waiting for after the lease is lost
         self._grace_seconds = MIN_WAIT_SECONDS
+        # See `hold`.
+        self._on_overdue: Callable[[], None] | None = None
 
     def __repr__(self) -> str:
         return f"<Lease {self.id:x} of {self.ttl_seconds} s, {'' if self.is_held else 'not '}held>"
@@ -88,7 +90,12 @@ class Lease:
         renewals = self._gateway.background.renewals
         renew = partial(keep_alive, self._gateway, self.id)
         try:
-            await self._renewal.run(renewals, renew, partial(renew, is_background=True))
+            while True:
+                await self._renewal.run(renewals, renew, partial(renew, is_background=True))
+                if self._on_overdue is None or self._renewal.is_gone or self._tenure.is_over:
+                    break
+                self._on_overdue()
+                await self._renewal.revive(renewals, renew)
         except Exception:
             self._end()
             raise
@@ -217,12 +224,17 @@ def kept_alive(lease: Lease) -> Iterator[None]:
 
 
 @async_block
-async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]:
+async def hold(
+    gateway: GatewayClient, ttl_seconds: int, *, on_overdue: Callable[[], None] | None = None
+) -> AsyncIterator[Lease]:
     """Grant a lease and keep it alive for the duration of an `async with` block.
 
-    If the lease is lost, the block is cancelled and LeaseLost is raised.
+    If the lease is lost, the block is cancelled and LeaseLost is raised. A lease that is not
+    renewed within its TTL counts as lost, although the cluster may have kept it. With `on_overdue`,
+    that function is called instead, and the renewals continue until a member says that it is gone.
     """
     lease = await create(gateway, ttl_seconds)
+    lease._on_overdue = on_overdue
     with kept_alive(lease):
         try:
             with lease._tenure.interrupting(lease.id):

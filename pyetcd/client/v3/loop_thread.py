@@ -112,6 +112,11 @@ class LoopThread:
         if not self._finalizer.alive:
             raise Closed
 
+    def _find_loop(self) -> asyncio.AbstractEventLoop:
+        """Return the event loop of this process. Raises Closed."""
+        self._check_open()
+        return self._workers.get().loop
+
     def _start(self, call: LoopCall[T]) -> None:
         """Start a call on the event loop. Raises RuntimeError if the client is closed."""
         try:

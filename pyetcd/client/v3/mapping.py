@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import traceback
 from collections.abc import (
     Awaitable,
     Callable,
@@ -12,12 +13,12 @@ from collections.abc import (
     Mapping,
     ValuesView,
 )
-from contextlib import suppress
 from typing import Final, Self, TypeAlias
 
 from pyetcd.client.endpoints import check_wait
 from pyetcd.client.errors import ClientError, Closed
 from pyetcd.client.forks import Origin
+from pyetcd.client.v3.callbacks import CallbackMisuse
 from pyetcd.client.v3.mirror import Mirror
 from pyetcd.client.v3.tenure import running
 from pyetcd.client.v3.wire import Event, counted
@@ -26,8 +27,6 @@ log = logging.getLogger(__name__)
 
 # The retry delay after the server rejects the watch, for example for lack of permission
 _RETRY_SECONDS: Final = 1.0
-# How long `wait_for` at first waits for an event, before it asks whether there will be one
-_EVENT_SECONDS: Final = 0.01
 
 # A callback that receives each change. It may be a coroutine function.
 OnChange: TypeAlias = Callable[[Event], Awaitable[object] | object]
@@ -52,7 +51,6 @@ class LiveMapping(Mapping[str, bytes]):
         # For each key, the latest change that `on_change` has not received yet
         self._pending: dict[str, Event] = {}
         self._has_pending = asyncio.Event()
-        self._updated = asyncio.Event()
         self._loop = asyncio.get_running_loop()
         self._origin = Origin()
         self.task = asyncio.create_task(self._run())
@@ -83,7 +81,9 @@ class LiveMapping(Mapping[str, bytes]):
         return self._present().items()
 
     def __repr__(self) -> str:
-        return f"<LiveMapping {self._values!r}>"
+        # Error pages and crash reports print this, and the values may be secret.
+        count = len(self._values)
+        return f"<LiveMapping of {count} key{'' if count == 1 else 's'}>"
 
     @property
     def stale_seconds(self) -> float:
@@ -132,13 +132,11 @@ class LiveMapping(Mapping[str, bytes]):
                 # Defer the copying, so that all messages that have arrived share one copy.
                 self._loop.call_soon(self._publish)
             self._unpublished += events
-            self._updated.set()
-            self._updated.clear()
 
     async def _wait_for(self, revision: int, wait_seconds: float | None) -> None:
         self._origin.check()
         revision, wait_seconds = counted("revision", revision), check_wait(wait_seconds)
-        with running(self._reach(revision)) as reaching:
+        with running(self._mirror.reach(revision)) as reaching:
             await asyncio.wait(
                 [reaching, self.task], timeout=wait_seconds, return_when=asyncio.FIRST_COMPLETED
             )
@@ -150,19 +148,6 @@ class LiveMapping(Mapping[str, bytes]):
                 target = f"revision {revision}" if revision else "the current revision"
                 raise TimeoutError(f"the mapping did not reach {target} within {wait_seconds:g} s")
         self._publish()
-
-    async def _reach(self, revision: int) -> None:
-        # Ask even if the revision seems to be reached. The history may have just been replaced, as
-        # by a test fixture's reset, and the watch learns of that before this response arrives.
-        current = await self._mirror.read_revision()
-        seconds = _EVENT_SECONDS
-        while self._mirror.revision < (revision or current):
-            with suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
-                    await self._updated.wait()
-                continue
-            await self._mirror.advance_if_current()
-            seconds = min(2 * seconds, _RETRY_SECONDS)
 
     def _publish(self) -> None:
         events, self._unpublished = self._unpublished, []
@@ -190,8 +175,12 @@ class LiveMapping(Mapping[str, bytes]):
                     result = self._on_change(event)
                     if isinstance(result, Awaitable):
                         await result
-                except Exception:
-                    log.exception("the on_change callback failed for key %s", event.kv.key)
+                except Exception as error:
+                    # The messages of the program's own exceptions often quote the value.
+                    reason = f": {error}" if isinstance(error, CallbackMisuse | ClientError) else ""
+                    trace = "".join(traceback.format_tb(error.__traceback__))
+                    text = "the on_change callback failed for key %s\n%s%s"
+                    log.error(text, event.kv.key, trace, type(error).__name__ + reason)
 
 
 class AsyncMapping(LiveMapping):

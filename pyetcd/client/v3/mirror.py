@@ -1,7 +1,10 @@
 """`Mirror` keeps a local copy of the keys under a prefix."""
 
-from typing import Self
+import asyncio
+from contextlib import suppress
+from typing import Final, Self
 
+from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import Refused
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.watch_connection import Compacted, WatchConnection
@@ -9,12 +12,19 @@ from pyetcd.client.v3.wire import Event, Key, KeyValue, header_of, kv_from, rang
 from pyetcd.client.v3.witness import AllKeys
 from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse
 
+# How long `reach` at first waits for an event, before it asks whether there will be one
+_EVENT_SECONDS: Final = 0.01
+_MAX_EVENT_SECONDS: Final = 1.0
+
 
 class Mirror:
     """A local copy of the keys under a prefix. A background task must keep calling `changes`."""
 
     def __init__(self, gateway: GatewayClient, prefix: Key) -> None:
         self.kvs: dict[str, KeyValue] = {}
+        # On the wall clock, when the last successful read of all keys began
+        self.loaded_at = 0.0
+        self._updated = asyncio.Event()
         self._gateway = gateway
         self._key_range = range_of(prefix, True)
         self._request = RangeRequest(*self._key_range)
@@ -36,6 +46,20 @@ class Mirror:
     def revision(self) -> int:
         """The revision that the copy has reached, or 0 while it may belong to another history."""
         return self._watch.next_revision - 1 if self._watch.is_confirmed else 0
+
+    async def reach(self, revision: int) -> None:
+        """Wait until the copy has all writes up to `revision`, or if that is 0, up to now."""
+        # Ask even if the revision seems to be reached. The history may have just been replaced, as
+        # by a test fixture's reset, and the watch learns of that before this response arrives.
+        current = await self.read_revision()
+        seconds = _EVENT_SECONDS
+        while self.revision < (revision or current):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await self._updated.wait()
+                continue
+            await self.advance_if_current()
+            seconds = min(2 * seconds, _MAX_EVENT_SECONDS)
 
     async def read_revision(self) -> int:
         """Return the cluster's current revision. Retries through outages."""
@@ -72,7 +96,12 @@ class Mirror:
                 self.kvs.pop(event.kv.key, None)
             else:
                 self.kvs[event.kv.key] = event.kv
+        self._notify()
         return events
+
+    def _notify(self) -> None:
+        self._updated.set()
+        self._updated.clear()
 
     async def _load(self) -> list[Event]:
         """Start a new watch, read all keys, and return the differences as events.
@@ -87,13 +116,15 @@ class Mirror:
                 # If the read is refused too, its error is more precise.
                 await self._gateway.call(self._request, RangeResponse)
                 raise
+            asked_at = time.time()
             response = await self._gateway.call(self._request, RangeResponse)
         except BaseException:
             watch.close()
             raise
         witness = AllKeys(self._gateway, self._key_range, response)
         watch.skip_to(header_of(response).revision, witness)
-        self._watch = watch
+        self._watch, self.loaded_at = watch, asked_at
+        self._notify()
         return self._replace(response)
 
     def _replace(self, response: RangeResponse) -> list[Event]:

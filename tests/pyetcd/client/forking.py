@@ -13,6 +13,7 @@ if __name__ == "__main__" and sys.argv[1].endswith("gevent"):
 
 import asyncio
 import gc
+import logging
 import os
 import threading
 import time
@@ -20,8 +21,9 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from pyetcd.client import AsyncClient, Client, Closed, renewal, tls_context, v2
+from pyetcd.client import AsyncClient, Client, Closed, InvalidSettings, renewal, tls_context, v2
 from pyetcd.client.event_loop import new_event_loop
+from pyetcd.client.v3.settings import follower, live
 
 
 def connections() -> set[str]:
@@ -118,6 +120,53 @@ def busy_client(url: str, **options: object) -> None:
         assert client.txn([lock.condition], []).succeeded
         assert client.get("k")
         assert client.get("registered")
+
+
+def settings(url: str) -> None:
+    """A child's first read catches up, and later changes reach both processes."""
+    client = Client(url)
+    client.put("app/n", "0")
+    config, closed = (client.settings("app/", lambda keys: int(keys["n"])) for _ in range(2))
+    closed.close()
+    logging.disable(logging.WARNING)
+    follower.START_SECONDS = live.START_SECONDS = 60
+
+    def work(number: int) -> None:
+        client.put("app/n", str(number))
+        time.sleep(0.01)
+        assert (config.value, config.error, closed.value) == (number, None, 0)
+        assert isinstance(closed.error, Closed)
+        config.wait_for(client.put("app/n", str(number + 1)))
+        assert config.value == number + 1
+
+    def rejected() -> None:
+        client.put("app/n", "invalid")
+        assert isinstance(config.error, InvalidSettings)
+        assert config.value == 4
+
+    in_child(lambda: (work(1), in_child(lambda: work(3), os._exit)), os._exit)
+    in_child(lambda: (client.close(), config.value, config.close()), os._exit)
+    config.wait_for()
+    in_child(rejected, os._exit)
+
+
+def settings_with_gevent(url: str) -> None:
+    settings(url)
+
+
+def asyncio_settings(url: str) -> None:
+    async def parent() -> None:
+        async with AsyncClient(url) as client:
+            config = await client.settings("app/", dict)
+
+            async def child() -> None:
+                assert config.value == {}
+                await config.wait_for(await client.put("app/n", "1"))
+                assert config.value == {"n": "1"}
+
+            in_child(lambda: asyncio.run(child()), os._exit)
+
+    asyncio.run(parent())
 
 
 def with_gevent(url: str) -> None:

@@ -26,6 +26,13 @@ def test_blocking_client_works_in_parent_and_child(etcd: Server, program: str) -
     run(program, etcd.url)
 
 
+@pytest.mark.parametrize("program", ["settings", "settings_with_gevent", "asyncio_settings"])
+def test_settings_stay_current_in_a_child(etcd: Server, program: str) -> None:
+    if "gevent" in program:
+        pytest.importorskip("gevent")
+    run(program, etcd.url)
+
+
 def test_child_leaves_the_event_loop_of_its_parent_alone(etcd: Server) -> None:
     run("stopped_loop", etcd.url)
 

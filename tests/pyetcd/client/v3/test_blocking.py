@@ -34,7 +34,7 @@ def test_method_has_the_same_parameters_and_a_docstring_of_its_own(name: str) ->
 
 # These do not call their counterparts, and their own tests use both clients.
 @pytest.mark.parametrize(
-    "name", sorted({*NAMES} - {"from_environment", "stm", "mapping", "run_as_leader"})
+    "name", sorted({*NAMES} - {"from_environment", "stm", "mapping", "settings", "run_as_leader"})
 )
 def test_method_forwards_every_argument(name: str) -> None:
     signature = inspect.signature(getattr(Client, name))

@@ -164,13 +164,16 @@ async def test_callback_that_raises_is_logged_and_called_again(
 
     def fail(event: Event) -> None:
         changes(event)
-        raise ZeroDivisionError
+        raise ZeroDivisionError(event.kv.value)
 
-    await client.mapping("k", on_change=fail)
+    mapping = await client.mapping("k", on_change=fail)
     for number in (1, 2):
         await client.put("k", str(number))
         await changes.until(lambda number=number: len(changes.events) == number)  # type: ignore[misc]
     assert "the on_change callback failed for key k" in caplog.text
+    assert "in fail" in caplog.text
+    assert "b'1'" not in caplog.text
+    assert repr(mapping) == "<LiveMapping of 1 key>"
 
 
 def test_blocking_mapping_follows_changes_and_its_callback_can_use_the_client(etcd: Server) -> None:

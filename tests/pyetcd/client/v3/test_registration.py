@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 
-from pyetcd.client import Client
+from pyetcd.client import Client, Refused, Unavailable
 from pyetcd.client.v3 import background
 from scripts.harness.processes import wait_for
+from scripts.sim.coordination.machine import Route
 from tests.locks.sites import LONG_TTL, GatewayProgram, V3Program, etcd_site
 
 KEY = "services/web"
@@ -117,3 +118,128 @@ def test_registrations_beyond_the_gateways_watches_poll_and_leave_locks_theirs(m
         assert call(site, program, "count_prefix", "") == 1
         site.run(0.6)
         assert call(site, program, "get", KEY)
+
+
+def enter(site, program, value, **options):
+    """Start a registration, and return its task and an event that is set inside its block."""
+    entered = asyncio.Event()
+
+    async def stay():
+        async with program.client.register(KEY, value, **options):
+            entered.set()
+            await asyncio.Event().wait()
+
+    task = program.loop.create_task(stay())
+    site.run(0.1)
+    return task, entered
+
+
+def reconnect(program):
+    for member_id in program.machine.members:
+        program.machine.route(member_id, Route.OPEN)
+
+
+@pytest.mark.slow
+def test_registration_keeps_a_lease_that_the_cluster_has_kept_but_a_lock_does_not(site, caplog):
+    operator, (program, holder) = site.program(), site.holder(ttl_seconds=4)
+    enter(site, program, "ours", ttl_seconds=4)
+    before = call(site, operator, "get", KEY)
+    for outages in 1, 2:
+        program.cut_off()
+        for _ in range(12):  # This stands in for a cluster whose time stops during an outage.
+            call(site, operator, "lease_renew", before.lease)
+            site.run(0.5)
+        assert not holder.holds
+        reconnect(program)
+        site.run(10)
+        assert call(site, operator, "get", KEY) == before
+        assert caplog.text.count("may no longer be registered") == outages
+
+
+@pytest.mark.slow
+def test_key_that_has_expired_during_an_outage_comes_back(site):
+    operator, program = site.program(), site.program()
+    enter(site, program, "ours", ttl_seconds=4)
+    program.cut_off()
+    site.run(8)
+    assert call(site, operator, "get", KEY) is None
+    reconnect(program)
+    site.run(8)
+    assert call(site, operator, "get_value", KEY) == b"ours"
+
+
+@pytest.mark.slow
+def test_only_the_newest_registration_of_a_client_restores_its_key(site):
+    program = site.program()
+    enter(site, program, "old")
+    newer, _ = enter(site, program, "new")
+    lease = call(site, program, "get", KEY).lease
+    for loss in ("delete", KEY), ("lease_revoke", lease):
+        call(site, program, *loss)
+        site.run(1)
+        kv = call(site, program, "get", KEY)
+        assert (kv.value, kv.version) == (b"new", 1)
+    newer.cancel()
+    site.run(1)
+    assert call(site, program, "get_value", KEY) == b"old"
+
+
+@pytest.mark.slow
+def test_earlier_value_that_comes_back_as_from_a_backup_is_replaced(site):
+    program = site.program()
+    enter(site, program, "old")
+    old_lease = call(site, program, "get", KEY).lease
+    enter(site, program, "new", ttl_seconds=4)
+    new_lease = call(site, program, "get", KEY).lease
+    program.loop.create_task(program.client.put(KEY, "old", lease=old_lease))
+    site.run(0.1)
+    call(site, program, "lease_revoke", new_lease)
+    site.run(3)
+    assert call(site, program, "get_value", KEY) == b"new"
+
+
+def test_value_that_was_written_with_the_registrations_lease_is_restored(site):
+    program = site.program()
+    enter(site, program, "serving")
+    lease = call(site, program, "get", KEY).lease
+    program.loop.create_task(program.client.put(KEY, "draining", lease=lease))
+    site.run(0.1)
+    call(site, program, "lease_revoke", lease)
+    site.run(0.5)
+    assert call(site, program, "get_value", KEY) == b"draining"
+
+
+@pytest.mark.slow
+def test_optional_registration_starts_in_an_outage_and_replaces_an_old_key_later(site, caplog):
+    operator, program = site.program(), site.program()
+    call(site, operator, "put", KEY, "left behind")
+    program.cut_off()
+    required, _ = enter(site, program, "required")
+    _, entered = enter(site, program, "ours", required=False)
+    assert site.within(2, entered.is_set)
+    site.run(30)
+    assert isinstance(required.exception(), Unavailable)
+    assert 1 <= caplog.text.count("is not registered yet") <= 2
+    reconnect(program)
+    site.run(8)
+    assert call(site, operator, "get_value", KEY) == b"ours"
+
+
+@pytest.mark.slow
+def test_optional_registration_raises_what_would_never_pass(etcd, monkeypatch):
+    monkeypatch.setattr("pyetcd.client.v3.registration.START_SECONDS", 60)
+    etcd.enable_auth("secret")
+    etcd.client.user_add("app", "secret")
+    for user, password, key, reason in (
+        ("root", "wrong", KEY, "authentication failed"),
+        ("app", "secret", KEY, "permission denied"),
+        ("root", "secret", "", "key is not provided"),
+    ):
+        with (
+            Client(etcd.url, username=user, password=password) as client,
+            pytest.raises(Refused, match=reason),
+            client.register(key, "ours", required=False),
+        ):
+            pass
+    with etcd.client.register(KEY, "ours", required=False):
+        assert etcd.client.get_value(KEY) == b"ours"

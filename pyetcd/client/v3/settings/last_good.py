@@ -1,0 +1,112 @@
+"""Passes snapshots to the program's function, and keeps the last result that it accepted."""
+
+import inspect
+import logging
+from collections.abc import Callable
+from typing import Final, Generic, TypeAlias, TypeVar
+
+from pyetcd.base.system import real_time as time
+from pyetcd.client.errors import ClientError
+from pyetcd.client.v3.callbacks import check_function
+from pyetcd.client.v3.settings.cache import CacheFile
+from pyetcd.client.v3.settings.snapshot import Snapshot
+
+log = logging.getLogger(__name__)
+
+Parsed = TypeVar("Parsed")
+Parse: TypeAlias = Callable[[dict[str, str]], Parsed]
+
+_NOT_ASYNC: Final = "parse runs outside the event loop, so it cannot be a coroutine function"
+_MAX_NAMED_KEYS: Final = 10
+
+
+class InvalidSettings(ClientError):
+    """The `parse` function of `settings` has rejected the keys.
+
+    The message contains no values. The function's own exception, which may, is the `__cause__`.
+    """
+
+
+class LastGood(Generic[Parsed]):
+    """The parsed settings. One thread at a time may call the methods, which block."""
+
+    # Set together with `snapshot`
+    value: Parsed
+
+    def __init__(self, prefix: str, parse: Parse[Parsed], cache: CacheFile | None) -> None:
+        check_function("parse", parse)
+        if inspect.iscoroutinefunction(parse):
+            raise TypeError(_NOT_ASYNC)
+        self.prefix = prefix
+        self.cache = cache
+        self.snapshot: Snapshot | None = None
+        # Why the cluster's keys were rejected
+        self.rejection: InvalidSettings | None = None
+        # On the monotonic clock, unless the value is from the latest keys that were offered
+        self.stale_since: float | None = None
+        self._parse = parse
+        self._offered: dict[str, str] | None = None
+
+    def offer(self, snapshot: Snapshot) -> None:
+        """Use and save the cluster's keys, or else set `rejection`."""
+        if snapshot.values != self._offered:
+            self._offered = None  # A child that is forked in the meantime must parse them itself.
+            self.stale_since = self.stale_since or time.monotonic()
+            self.rejection = self._try(snapshot)
+            self._offered = snapshot.values
+            if self.rejection is not None and self.snapshot is not None:
+                log.warning("keeping the last valid settings: %s", self.rejection)
+        if self.rejection is None:
+            self.snapshot, self.stale_since = snapshot, None
+            self.save()
+
+    def save(self) -> None:
+        if self.cache is not None and self.snapshot is not None:
+            self.cache.save(self.snapshot)
+
+    def load(self) -> Snapshot | None:
+        return None if self.cache is None else self.cache.load()
+
+    def fall_back(self, saved: Snapshot | None, reason: ClientError) -> None:
+        """Use the saved keys, unless they are invalid or older than an inherited value."""
+        if saved is None or self.cache is None:
+            return
+        if self.snapshot is not None and not saved.supersedes(self.snapshot):
+            return
+        if (rejection := self._try(saved)) is not None:
+            log.warning("ignoring the settings cache %s: %s", self.cache.path, rejection)
+            return
+        log.warning("starting from the settings cache %s: %s", self.cache.path, reason)
+        if self.rejection is None:
+            self._offered = saved.values
+        self.mark_unconfirmed()
+
+    def mark_unconfirmed(self) -> None:
+        """Count a value that another process has received as stale since that time."""
+        if self.snapshot is not None:
+            self.stale_since = time.monotonic() - max(time.time() - self.snapshot.received_at, 0)
+
+    def _try(self, snapshot: Snapshot) -> InvalidSettings | None:
+        try:
+            value = self._parse(dict(snapshot.values))
+            if inspect.iscoroutine(value):
+                value.close()
+                raise TypeError(_NOT_ASYNC)
+        except (Exception, SystemExit) as error:
+            rejection = InvalidSettings(
+                f"the settings under {self.prefix!r} at revision {snapshot.revision} were rejected"
+                f" with {type(error).__name__}{self._hint(snapshot.values)}"
+            )
+            rejection.__cause__ = error
+            return rejection
+        self.value, self.snapshot = value, snapshot
+        return None
+
+    def _hint(self, values: dict[str, str]) -> str:
+        if not values:
+            return "; the prefix has no keys"
+        good = values if self.snapshot is None else self.snapshot.values
+        keys = sorted({repr(key) for key, _ in values.items() ^ good.items()})
+        if len(keys) > _MAX_NAMED_KEYS:
+            keys[_MAX_NAMED_KEYS:] = ["..."]
+        return f"; changed keys: {', '.join(keys)}" if keys else ""

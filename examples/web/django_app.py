@@ -1,6 +1,7 @@
-"""A Django project in one file, whose view uses cluster.py."""
+"""The view, the URLs and the WSGI application of the Django project."""
 
-import cluster
+import os
+
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, JsonResponse
@@ -8,10 +9,9 @@ from django.urls import path
 
 
 def greet(request: HttpRequest) -> JsonResponse:
-    greeting = cluster.config.get("app/config/greeting", b"Hello")
-    return JsonResponse({"greeting": greeting.decode(), "hosts": len(cluster.hosts)})
+    return JsonResponse({"greeting": settings.CONFIG.value.greeting})
 
 
-settings.configure(ROOT_URLCONF=__name__)
+os.environ.setdefault("DJANGO_SETTINGS_MODULE", "settings")
 urlpatterns = [path("", greet)]
 application = get_wsgi_application()

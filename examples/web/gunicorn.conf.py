@@ -1,4 +1,4 @@
-"""Connects each worker. The late imports let `cluster` use Django's models, and be reloaded."""
+"""Registers each worker, and lets it run the job. The late imports let `cluster` be reloaded."""
 
 
 def post_worker_init(worker: object) -> None:

@@ -66,6 +66,7 @@ nav:
       - start/concepts.md
   - Use:
       - use/python-client.md
+      - use/settings.md
       - use/locks.md
       - use/web-applications.md
       - use/testing.md

@@ -21,19 +21,7 @@ def turn():
             turns.write(f"stop {os.getpid()} {time.monotonic()}\n")
 
 
-def fastapi():
-    module = importlib.import_module("fastapi_app")
-    report = module.report
-
-    async def probed(*arguments):
-        with turn():
-            await report(*arguments)
-
-    module.report = probed
-    return module.app
-
-
-def django():
+def probe():
     module = importlib.import_module("cluster")
     report = module.report
 
@@ -43,4 +31,13 @@ def django():
             time.sleep(0.3)  # A worker that resigned before its job has returned would overlap.
 
     module.report = probed
+
+
+def fastapi():
+    probe()
+    return importlib.import_module("fastapi_app").app
+
+
+def django():
+    probe()
     return importlib.import_module("django_app").application

@@ -2,17 +2,21 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
 import sys
+import textwrap
+import time
 from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.request import urlopen
 
 import pytest
 
-from pyetcd.client import Client, Unavailable
+from pyetcd.client import Client, Lock, Put, Unavailable
 from scripts.harness.page import blocks, manual_page
 from scripts.harness.processes import Cluster, free_port, wait_for
 from tests.docs.manual import ROOT
@@ -20,8 +24,9 @@ from tests.docs.manual import ROOT
 RECIPES = ROOT / "examples" / "web"
 SECONDS = 120
 # The long timeouts keep the servers from killing workers that start slowly on a busy machine.
+# uvicorn sometimes waits out its timeout for a worker that has just exited, so it is below SECONDS.
 SERVERS = {
-    "uvicorn": "--port={} --timeout-worker-healthcheck=120 --factory job_probe:fastapi",
+    "uvicorn": "--port={} --timeout-worker-healthcheck=30 --factory job_probe:fastapi",
     "gunicorn": "--bind=127.0.0.1:{} --timeout=120 --no-control-socket job_probe:django()",
 }
 
@@ -31,7 +36,7 @@ pytestmark = pytest.mark.timeout(400)
 def test_page_quotes_the_recipes() -> None:
     files = [path.read_text() for path in RECIPES.glob("*.py")]
     quotes = [block.text for block in blocks(manual_page("web-applications.md"))]
-    assert [any(quote in file for file in files) for quote in quotes] == [True] * 4
+    assert [any(quote in file for file in files) for quote in quotes] == [True] * 6
 
 
 @pytest.mark.slow
@@ -58,13 +63,15 @@ class Application:
         shutil.copy(Path(__file__).with_name("job_probe.py"), folder)
         self.log, self._turns, self._port = folder / "log", folder / "turns", free_port()
         self._turns.touch()
+        self.began_at = time.monotonic()
         self.client = Client(endpoints, timeout_seconds=30)
+        self.client.put("app/config/greeting", "Hello")
         flags = SERVERS[server].format(self._port).split()
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
                 [sys.executable, "-m", server, "--workers=3", *flags],
                 cwd=folder,
-                env=os.environ | {"ETCDCTL_ENDPOINTS": ",".join(endpoints)},
+                env=os.environ | {"ETCDCTL_ENDPOINTS": ",".join(endpoints), "HOME": str(folder)},
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
@@ -79,14 +86,15 @@ class Application:
         workers: list[int] = []
 
         def is_settled() -> bool:
-            with suppress(Unavailable, KeyError):
+            with suppress(Unavailable):
                 kvs = self.client.get_prefix("app/reporter/", sort_by="create_revision").kvs
                 workers[:] = [int(kv.value.rpartition(b":")[2]) for kv in kvs]
+                hosts = self.client.get_prefix("app/hosts/").kvs
                 return (
                     len(set(workers) - set(gone)) == len(workers) == 3
-                    # Each worker has one lease for its job, and one for its registration.
-                    and len(self.client.lease_list()) >= 6
-                    and self.client.get_value("app/report") == b"by %d" % workers[0]
+                    and {int(kv.key.rpartition("/")[2]) for kv in hosts} == set(workers)
+                    and [pid for pid, _ in self.turns("start")[-1:]] == workers[:1]
+                    and self.client.get("app/report-due") is not None
                 )
             return False
 
@@ -96,7 +104,7 @@ class Application:
     def check_greeting(self, greeting: str) -> None:
         def is_served() -> bool:
             with urlopen(f"http://127.0.0.1:{self._port}/", timeout=SECONDS) as response:
-                return json.load(response) == {"greeting": greeting, "hosts": 1}
+                return json.load(response) == {"greeting": greeting}
 
         self.client.put("app/config/greeting", greeting)
         wait_for(lambda: all(is_served() for _ in range(6)), SECONDS, f"the greeting {greeting}")
@@ -137,6 +145,7 @@ def test_job_runs_on_one_worker_through_exits_a_reload_and_crashes(
     app.process.send_signal(signal.SIGHUP)
     killed, *_ = app.settle(*old)
     app.check_greeting("after a reload")
+    assert 1 <= app.log.read_text().count("reporting") <= 1 + (time.monotonic() - app.began_at) / 60
 
     os.kill(killed, signal.SIGKILL)
     app.settle(killed)
@@ -149,8 +158,39 @@ def test_job_runs_on_one_worker_through_exits_a_reload_and_crashes(
 
     app.process.terminate()
     assert app.process.wait(SECONDS) == 0
-    assert [kv.key for kv in app.client.get_prefix("").kvs] == ["app/config/greeting", "app/report"]
+    assert [kv.key for kv in app.client.get_prefix("").kvs] == [
+        "app/config/greeting",
+        "app/report-due",
+    ]
     assert not app.turns("overlap")
     assert len(app.turns("stop")) == len(app.turns("start")) - 1
     log = app.log.read_text()
     assert not [text for text in ("Traceback", "Fatal", "has not stopped") if text in log]
+
+
+@pytest.mark.parametrize("leader_seconds", [7, 45, 300])
+def test_job_runs_once_per_interval_however_often_its_leader_changes(leader_seconds: int) -> None:
+    """The recipe's function runs with an imitation of the client and the clock."""
+    now, runs, stored = 0.0, [], {}
+
+    def wait_lost(leadership, wait_seconds):
+        nonlocal now
+        now = min(now + max(wait_seconds, 0), leadership.ends_at)
+        return now == leadership.ends_at
+
+    def txn(_, puts):
+        stored.update({put.key: put for put in puts})
+
+    names = {
+        "Lock": Lock,
+        "Put": Put,
+        "print": lambda *_, **__: runs.append(now),
+        "client": SimpleNamespace(get=stored.get, txn=txn, wait_lost=wait_lost),
+        "time": SimpleNamespace(time=lambda: now),
+    }
+    source = re.search(r"def report.*?\n\n", (RECIPES / "cluster.py").read_text(), re.DOTALL)[0]
+    assert textwrap.indent(source, "    ") in manual_page("locks.md")
+    exec(source, names)
+    while now < 600:
+        names["report"](SimpleNamespace(condition=None, ends_at=min(now + leader_seconds, 600)))
+    assert runs == [*range(0, 600, 60)]

@@ -191,8 +191,10 @@ class WatchConnection:
         # might have been compacted by then.
         request = WatchCreateRequest(*self._key_range, self._next_revision, progress_notify=True)
         request.prev_kv, request.watch_id = self._with_previous, self._watch_id
+        # Read it first, because another watch may replace it while this one is being rejected.
+        token = self._gateway.token
         self._stream = await self._gateway.watch(request)
-        self._token = self._gateway.token
+        self._token = token or self._gateway.token
         return self._stream
 
     async def _in_time(self, step: Awaitable[T]) -> T:

@@ -1,11 +1,13 @@
 """`import` names the stored keys that its file lacks, and --prune deletes them atomically."""
 
+import itertools
 import shlex
 
 import pytest
 
 from pyetcd.ctl import key_import
 from pyetcd.ctl.main import run
+from pyetcd.ctl.v3 import stale_keys
 
 
 @pytest.fixture
@@ -106,6 +108,28 @@ def test_key_that_gets_a_lease_in_the_meantime_survives(etcd, load, monkeypatch,
     assert len(stored(etcd)) == (3 if is_conflict else count + 1)
     assert load(text, "--prune") == 0
     assert stored(etcd).keys() == {key, *(f"/app/ports/{number}" for number in range(count))}
+
+
+@pytest.mark.parametrize("page", [1, 2])
+def test_key_that_gets_a_lease_during_the_search_survives(etcd, load, monkeypatch, page):
+    """Its listing shows no lease, as is always the case on etcd 3.7."""
+    read_each, pages = stale_keys.read_each, itertools.count(1)
+
+    async def interfere(*arguments):
+        if next(pages) == page:
+            etcd.client.put("/app/hosts/0", "mine", lease=etcd.client.lease_grant(600))
+        return await read_each(*arguments)
+
+    monkeypatch.setattr(stale_keys, "_PAGE_KEYS", 1)
+    monkeypatch.setattr(stale_keys, "read_each", interfere)
+    is_conflict = page > 1
+    assert load("a: 1", "--prune") == is_conflict
+    assert stored(etcd)["/app/hosts/0"] == b"mine"
+
+
+def test_key_that_has_a_lease_only_in_the_file_is_not_pruned(etcd, load):
+    assert load("hosts/0: a\nhosts/1: {text: x, lease: 1}", "--prune") == 0
+    assert stored(etcd) == {"/app/hosts/0": b"a", "/app/hosts/1": b"b"}
 
 
 @pytest.mark.slow

@@ -339,6 +339,24 @@ def test_summary_of_release_1_8_refuses_what_it_cannot_rebuild(state: V3State) -
     assert resumes(store, b"a", b"", start + 1)
 
 
+def test_summary_of_release_1_8_hides_no_put_of_a_deleted_key(state: V3State) -> None:
+    store = state.store
+    start = put(store, b"a")
+    delete(store, b"a")
+    compact(store)
+    finish(state.restore_in_steps(chunk for chunk in state.capture() if b"details" not in chunk))()
+    assert not resumes(store, b"a", b"", start, deletions=False)
+
+
+def test_put_that_a_snapshot_omits_is_missed_even_after_its_key_is_gone(state: V3State) -> None:
+    store = state.store
+    start = put(store, b"a")
+    delete(store, b"a")
+    before_a_restart(state)
+    compact(store)
+    assert not resumes(store, b"a", b"", start, deletions=False)
+
+
 def test_summary_is_saved_before_the_first_leader_has_set_a_clock() -> None:
     state = V3State()
     compact(state.store)
@@ -350,13 +368,14 @@ def test_snapshot_knows_no_deletion_from_its_future(state: V3State) -> None:
     store = state.store
     put(store, b"a1")
     compact(store)
-    earlier = state.capture()
+    earlier, last_compacted = state.capture(), store.compact_revision - 1
     start = delete(store, b"a1")
     compact(store)
     list(state.capture())
     finish(state.restore_in_steps(earlier))()
     compact(store)
     assert batches(store, b"a", b"b", start) == []
+    assert batches(store, b"a", b"b", last_compacted) in (None, [])
 
 
 def test_summary_in_a_database_is_ignored_once_etcd_has_compacted_further(monkeypatch) -> None:

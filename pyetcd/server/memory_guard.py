@@ -2,9 +2,10 @@
 
 The quota counts each key at slightly more than its size, which is accurate for large values. Small
 keys or a fragmented heap can need up to 50% more. Rather than always assume the worst case, the
-guard measures the process whenever the data has grown. If the process has reached the ceiling, the
-budgets are capped at what the member currently holds. Readers cannot cause such a cap, because only
-writes trigger the measurement and it excludes connection memory.
+guard measures the process whenever the data has grown. At the plan's ceiling, the history gives way
+to the data. Operators rely on the quota, so it is lowered only as a last resort, at the plan's
+peak. Readers cannot cause either, because only writes trigger the measurement and it excludes
+connection memory.
 """
 
 import logging
@@ -56,6 +57,8 @@ class MemoryGuard:
         self._plan = plan_for(UNLIMITED)
         # The bytes available to data and history; lowered if they use more memory than estimated
         self._capacity = UNLIMITED
+        # The data that still fitted when the process reached the plan's peak
+        self._lowered_quota = UNLIMITED
         # The bytes that the quota counts although they occupy no memory, which enlarge the quota
         self._overcounted = 0
         # The process memory usage at or above which the capacity is lowered
@@ -83,7 +86,7 @@ class MemoryGuard:
         plan = choose_plan(self._config, self._read_limit(), self._read_machine())
         if plan == self._plan:
             return
-        self._plan, self._mark = plan, plan.ceiling
+        self._plan, self._mark, self._lowered_quota = plan, plan.ceiling, UNLIMITED
         budget.memory_limit, budget.machine_memory = plan.limit, plan.machine
         keep_large_buffers(plan.limit)
         self._set_capacity(UNLIMITED if plan.limit == UNLIMITED else plan.capacity)
@@ -102,7 +105,7 @@ class MemoryGuard:
 
     def _warn_of_flags(self) -> None:
         budget, config, plan = self._budget, self._config, self._plan
-        capacity = plan.capacity + self._overcounted
+        capacity = plan.quota + self._overcounted
         host = "machine" if plan.machine else "container"
         memory = (plan.machine or plan.limit) >> 20
         text = f"--%s is %s, but this {host} ({memory} MiB) fits at most %d MiB; %s"
@@ -127,38 +130,46 @@ class MemoryGuard:
         if not self._server.is_ready:
             return
         self._initial.finish()
-        capacity = self._plan.capacity + self._overcounted
-        if self._budget.quota > capacity:
+        if self._budget.quota > self._plan.capacity + self._overcounted:
             log.warning(
                 "the memory of this machine is %d MiB, which is safe for %d MiB of data, but the"
                 " storage quota is %d MiB because this member already had %d MiB: add memory, or"
                 " delete keys",
                 self._plan.machine >> 20,
-                capacity >> 20,
+                (self._plan.quota + self._overcounted) >> 20,
                 self._budget.quota >> 20,
                 self._initial.size >> 20,
             )
 
     @property
     def _has_derived_quota(self) -> bool:
-        """Whether the machine's memory determines the storage quota."""
-        return self._plan.machine > 0 and not self._config.is_quota_given
+        """Whether the memory determines the storage quota."""
+        if self._plan.machine:
+            return not self._config.is_quota_given
+        return self._plan.quota < self._budget.configured_quota
 
     def _set_capacity(self, capacity: int) -> None:
         self._capacity = capacity
-        # A machine's limit is only an estimate, and exceeding it does not kill the process. It
-        # therefore yields to an explicit quota, and to data that the member already had.
-        least_quota = UNLIMITED if self._plan.machine else 0
-        if self._has_derived_quota:
-            least_quota = self._plan.quota_for(self._initial.size) + self._overcounted
         capacity = min(capacity + self._overcounted, UNLIMITED)
-        self._budget.limit_to(capacity, self._plan.margin, least_quota)
+        self._budget.limit_to(capacity, self._plan.margin, self._quota())
+
+    def _quota(self) -> int:
+        """Return the largest storage quota that the memory allows."""
+        plan, size = self._plan, self._initial.size
+        # A machine's limit is only an estimate, so it yields to an explicit quota.
+        if plan.limit == UNLIMITED or (plan.machine and self._config.is_quota_given):
+            return UNLIMITED
+        lowered = max(self._lowered_quota, plan.least_quota(size))
+        return min(plan.quota_for(size), lowered) + self._overcounted
 
     def _resize_connections(self, own_memory: int) -> None:
-        self._connections.resize(self._connection_limit(max(self._plan.ceiling - own_memory, 0)))
+        self._connections.resize(self._connection_limit(self._plan.ceiling - own_memory))
 
     def _connection_limit(self, unused: int) -> int:
-        """Return the connection budget, including half the `unused` bytes below the ceiling."""
+        """Return the connection budget, given the `unused` bytes below the ceiling.
+
+        Connections get half of those, and give up half of what the process uses above it.
+        """
         config = self._config
         if config.is_connection_quota_given:
             return config.connection_quota_bytes
@@ -168,9 +179,15 @@ class MemoryGuard:
     # ----------------------------------------------------------------------------- measurements
 
     def _own_memory(self) -> int:
-        """Return the memory the process would use during a snapshot, excluding connections."""
+        """Return the memory the process would use during a snapshot, excluding connections.
+
+        A burst of writes briefly takes the log above its planned size, which is excluded too, as
+        far as the headroom allows.
+        """
+        backlog = max(self._server.node.core.log.size_since(0) - self._plan.log, 0)
+        backlog = min(backlog, 2 * self._plan.margin)
         copied = sum(state.copied_size for state in self._server.applier.states)
-        return self._measure() - self._connections.used + copied
+        return self._measure() - self._connections.used - backlog + copied
 
     def _data_size(self) -> int:
         return self._budget.size - self._overcounted
@@ -203,11 +220,13 @@ class MemoryGuard:
         budget, plan, quota = self._budget, self._plan, self._budget.quota
         # The process reuses freed memory, so only further growth justifies another reduction.
         self._mark = own_memory + plan.margin
-        # Subtract the memory used above the ceiling from the history budget.
-        fitting = max(total - (own_memory - plan.ceiling), self._data_size() + plan.margin)
-        # Overwriting a key needs some free quota, so leave a little even if there is no history.
-        held = max(total, self._data_size() + plan.margin // 4)
-        self._set_capacity(max(min(fitting, held, self._capacity), plan.margin))
+        if own_memory < plan.peak:
+            self._mark = min(self._mark, plan.peak)
+        else:
+            fitting = self._fitting_size(total, own_memory - plan.peak)
+            self._lowered_quota = min(fitting, self._lowered_quota)
+        capacity = self._fitting_size(total, own_memory - plan.ceiling)
+        self._set_capacity(min(capacity, self._capacity))
         self._check_fragmentation(own_memory)
         if budget.quota < quota:
             if plan.machine:
@@ -222,6 +241,13 @@ class MemoryGuard:
                 budget.memory_remedy,
             )
 
+    def _fitting_size(self, total: int, excess: int) -> int:
+        """Return the `total` of data and history, less up to `excess` bytes of the history."""
+        data, margin = self._data_size(), self._plan.margin
+        # Overwriting a key needs some free quota, so leave a little even if there is no history.
+        held = max(total, data + margin // 4)
+        return max(min(max(total - excess, data + margin), held), margin)
+
     def _check_fragmentation(self, own_memory: int) -> None:
         """Record whether a restart would raise the quota.
 
@@ -232,7 +258,7 @@ class MemoryGuard:
         total = self._data_size() + budget.history_size
         unexplained = own_memory - _MAX_OVERHEAD * (plan.ceiling - plan.capacity + total)
         budget.is_fragmented = (
-            budget.quota < min(budget.configured_quota, plan.capacity + self._overcounted)
+            budget.quota < min(budget.configured_quota, plan.quota + self._overcounted)
             and min(unexplained, self._peak - total) > 2 * plan.margin
         )
 
@@ -241,19 +267,23 @@ class MemoryGuard:
             return  # The process is probably out of file descriptors and cannot read the limit.
         self._follow_limit()
         if self._budget.memory_limit != UNLIMITED:
-            if self._capacity < self._plan.capacity:
+            if self._mark > self._plan.ceiling or self._capacity < self._plan.capacity:
                 self._recover()
             self._resize_connections(self._own_memory())
         self._check_fragmentation(self._own_memory())
 
     def _recover(self) -> None:
-        """Raise a previously lowered capacity to make use of memory that has been freed."""
+        """Raise a lowered capacity and quota to make use of memory that has been freed."""
         budget, plan = self._budget, self._plan
         total = self._data_size() + budget.history_size
         # Releasing memory blocks the event loop, so do it only when it is likely to help.
         if total + plan.margin < self._largest or self._data_size() + plan.margin > self._capacity:
             self._largest = total
             release_free_memory()
-        if (unused := plan.ceiling - self._own_memory()) > plan.margin:
+        own, capacity = self._own_memory(), self._capacity
+        if plan.peak - own > plan.margin:
+            self._mark, self._lowered_quota = min(self._mark, plan.peak), UNLIMITED
+        if (unused := plan.ceiling - own) > plan.margin:
             self._mark = plan.ceiling
-            self._set_capacity(min(max(total + unused, self._capacity), plan.capacity))
+            capacity = min(max(total + unused, capacity), plan.capacity)
+        self._set_capacity(capacity)

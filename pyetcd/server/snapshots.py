@@ -9,6 +9,7 @@ from pyetcd.base.step_size import StepSize
 from pyetcd.server.apply import Applier
 from pyetcd.server.interfaces import RaftNode
 from pyetcd.server.memory.budget import StateBudget
+from pyetcd.server.memory.log_size import ENTRY_BYTES, MAX_KEPT_BYTES, MEMORY_SHARE, fit_to_memory
 from raft import SnapshotPolicy
 
 # Before the next snapshot, the log must grow by this fraction of the last snapshot's size. This
@@ -25,13 +26,9 @@ MIN_LOG_BYTES: Final = 16 << 20
 MAX_COUNTS: Final = 10
 # How much of the log stays in memory for followers that briefly disconnect. A follower that has
 # missed more needs a snapshot.
-KEPT_LOG_BYTES: Final[StepSize] = 48 << 20
+KEPT_LOG_BYTES: Final[StepSize] = MAX_KEPT_BYTES
 # A single-member cluster keeps only this much log, as a joining member can start from a snapshot.
 KEPT_ALONE_BYTES: Final[StepSize] = 256 << 10
-# With little memory, MAX_LOG_BYTES and KEPT_LOG_BYTES are capped at this fraction of the memory
-# limit. A log that reaches twice this fraction triggers a snapshot regardless of LOG_SHARE, so that
-# a member whose quota is full still has enough memory to read its log on restart.
-MEMORY_SHARE: Final = 1 / 16
 # How often to check whether a follower needs a snapshot, while part of the log is only on disk
 POLL_SECONDS: Final = 0.25
 
@@ -82,14 +79,18 @@ class MemberSnapshots(SnapshotPolicy):
         if self._is_stopped:
             return
         core = self._node.core
-        kept = self._fitting(KEPT_LOG_BYTES)
+        size, kept = core.log.size_since(0), KEPT_LOG_BYTES
+        # Small entries occupy several times their size.
+        memory = size + (core.log.last_index - core.log.base.index) * ENTRY_BYTES
+        if (fitting := self._fitting(memory)) < memory:
+            kept = min(kept, size * fitting // memory)
         if len(self._applier.cluster.members) == 1:
             kept = min(kept, KEPT_ALONE_BYTES)
         has_branch_start = core.log.base.index < self._applier.branch_index
         if has_branch_start:
             kept = 0  # Followers of an older release need a snapshot instead of `RaiseRevisions`.
         # Evict in batches, because each eviction shifts the rest of the log.
-        if core.log.size_since(0) > kept + kept // 16:
+        if size > kept + kept // 16:
             self._raft.limit_log(kept)
         if (has_branch_start or core.log.base.index > core.snapshot_index) and not self._is_polling:
             self._is_polling = True
@@ -100,7 +101,7 @@ class MemberSnapshots(SnapshotPolicy):
         self._save_if_due()
 
     def _fitting(self, size: int) -> int:
-        return min(size, int(MEMORY_SHARE * self._budget.memory_limit))
+        return fit_to_memory(size, self._budget.memory_limit)
 
     def is_log_long(self) -> bool:
         core = self._node.core
@@ -111,6 +112,7 @@ class MemberSnapshots(SnapshotPolicy):
         is_long = entries >= self._count and (
             log_bytes >= self._min_log_bytes or entries >= MAX_COUNTS * self._count
         )
+        # A member whose quota is full must still have enough memory to read its log on restart.
         least = min(
             LOG_SHARE * self._applier.snapshot_bytes, 2 * MEMORY_SHARE * self._budget.memory_limit
         )

@@ -151,6 +151,7 @@ COMPILED = {
         "pyetcd/server/peer_events.py",
         "pyetcd/server/snapshots.py",
         "pyetcd/server/memory/budget.py",
+        "pyetcd/server/memory/log_size.py",
         "pyetcd/server/memory/sizes.py",
         "pyetcd/server/traffic.py",
         "pyetcd/v2/state.py",

@@ -6,6 +6,8 @@ from base64 import b64encode
 
 import pytest
 
+from scripts.bench.quota import fill, small_cluster
+from scripts.harness import hosts
 from scripts.harness.processes import IMPORT_PATH, OTHER_SERVER, Cluster, Member, wait_for
 
 pytestmark = [
@@ -32,7 +34,7 @@ def test_quota_follows_the_limit_and_refusals_name_it(tmp_path, monkeypatch):
     command = [sys.executable, "-m", "scripts.harness.capped_member", str(tmp_path)]
     with Cluster(tmp_path, size=1, command=command) as cluster:
         (member,) = cluster.members
-        assert "memory plan for a limit of 256 MiB: storage quota 168 MiB" in member.log
+        assert "memory plan for a limit of 256 MiB: storage quota 144 MiB" in member.log
 
         def resize(mebibytes: int) -> None:
             (tmp_path / "sys/fs/cgroup/memory.high").write_text(f"{mebibytes << 20}\n")
@@ -70,3 +72,13 @@ def test_member_on_a_small_machine_keeps_the_data_that_it_had_before(tmp_path, m
             "a machine with 128 MiB, less 64 MiB for the system: storage quota 8 MiB" in member.log
         )
         assert [put(member, f"new {number}") for number in range(20)].count("") == 16
+
+
+@pytest.mark.parametrize(("backups", "value_bytes"), [("failing", 1000), ("working", 30_000)])
+def test_recommended_cluster_accepts_the_quota_that_it_reports(tmp_path, backups, value_bytes):
+    if reason := hosts.why_not():
+        pytest.skip(reason)
+    with small_cluster(tmp_path, 128, backups) as cluster:
+        filled = fill(cluster, value_bytes, writers=2)
+    assert filled.accepted >= 0.9 * filled.quota > 20 << 20
+    assert filled.peak < 128 << 20

@@ -1,8 +1,9 @@
 """Buffers a member's most recently applied log entries until continuous backup ships them.
 
 The Raft log cannot serve this purpose, because a snapshot discards entries whether or not they have
-been shipped. The buffer has a fixed size. If it fills up while the backup storage is failing, the
-oldest entries are dropped, and a new full backup becomes necessary.
+been shipped. Both hold the same objects, however, so the memory plan counts them once. If the
+buffer fills up while the backup storage is failing, the oldest entries are dropped, and a new full
+backup becomes necessary.
 
 Shipped entries only serve to replace a lost file, so a member with little memory keeps few of them.
 """
@@ -12,6 +13,7 @@ from typing import Final
 
 from pyetcd.backup.archive.catalog import Backup, Listing, ancestry_of
 from pyetcd.backup.archive.changes import Position
+from pyetcd.server.memory.log_size import ENTRY_BYTES, fit_to_memory
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.state import V3State
 from raft import Entry
@@ -19,8 +21,6 @@ from raft import Entry
 MAX_BYTES: Final = 32 << 20
 # The fraction of the memory limit that shipped entries may use
 _SHIPPED_SHARE: Final = 1 / 64
-# The approximate memory overhead of an entry, excluding its data
-_ENTRY_BYTES: Final = 200
 _EVERYTHING: Final = 1 << 60
 
 
@@ -60,14 +60,15 @@ class RecentEntries:
             return
         added = log.slice(last_index + 1, _EVERYTHING)[:count]
         entries += added
-        size = sum([len(entry.data) for entry in added]) + count * _ENTRY_BYTES
-        if self._bytes > self._max_bytes:
+        size = sum([len(entry.data) for entry in added]) + count * ENTRY_BYTES
+        max_bytes = fit_to_memory(self._max_bytes, self._server.budget.memory_limit)
+        if self._bytes > max_bytes:
             # Each deletion shifts the whole list, so drop extra entries to make them less frequent.
-            self._drop(self._entries, self._bytes - self._max_bytes * 31 // 32)
+            self._drop(self._entries, self._bytes - max_bytes * 31 // 32)
         self._bytes += size
         self.total_bytes += size
         if self.total_bytes >= self._next_call:
-            self._next_call = self.total_bytes + self._max_bytes // 8
+            self._next_call = self.total_bytes + max_bytes // 8
             self.on_filling()
 
     def contains(self, position: Position) -> bool:
@@ -130,7 +131,7 @@ def _count_for(entries: list[Entry], wanted_bytes: int) -> tuple[int, int]:
     count = size = 0
     for entry in entries:
         count += 1
-        size += len(entry.data) + _ENTRY_BYTES
+        size += len(entry.data) + ENTRY_BYTES
         if size >= wanted_bytes:
             break
     return count, size

@@ -165,13 +165,13 @@ class StateBudget:
         self.paced_bytes = 0
         self.limit_to(UNLIMITED, UNLIMITED)
 
-    def limit_to(self, capacity: int, margin: int, least_quota: int = 0) -> None:
+    def limit_to(self, capacity: int, margin: int, quota: int = 0) -> None:
         """Limit the state to `capacity` bytes, and state plus history to `capacity + margin`.
 
         The slack may add at most another `margin` bytes. Pass UNLIMITED to remove these limits.
-        If `least_quota` exceeds the capacity, the state may grow that far, but the history may not.
+        A `quota` replaces the limit on the state alone, and may exceed the capacity.
         """
-        self.quota = min(self.configured_quota, max(capacity, least_quota))
+        self.quota = min(self.configured_quota, quota or capacity)
         self._max_counted = min(self.quota, capacity)
         history = min(max(self.quota // 4, MIN_HISTORY_BYTES), MAX_HISTORY_BYTES)
         self._configured_history = history

@@ -1,4 +1,4 @@
-"""Remembers how much data a member took over, rather than accepted under its machine's quota.
+"""Remembers how much data a member took over, rather than accepted under its own quota.
 
 An earlier release or other members have accepted that data, so the quota must leave space for it.
 Its size is saved because the quota would otherwise rise at every restart.
@@ -16,6 +16,8 @@ from pyetcd.server.memory.plan import Plan
 log = logging.getLogger(logger_name(__name__))
 
 NAME: Final = "initial-size"
+# Release 1.8 saves a bare number, and accepts more data. Each release ignores the other's record.
+_PREFIX: Final = b"bytes="
 
 
 class InitialSize:
@@ -27,7 +29,7 @@ class InitialSize:
         self._saved: int | None = None
         if self._file is not None:
             with suppress(OSError, ValueError):
-                self._saved = int(path.read_bytes())
+                self._saved = int(path.read_bytes().partition(_PREFIX)[2])
         self.size = self._saved or 0
         self.is_final = False
 
@@ -36,13 +38,13 @@ class InitialSize:
         if self._saved is not None:
             # Data that exceeds the quota without an alarm has grown while that quota did not apply,
             # for example during a rollback.
-            if has_alarm or data_size <= max(plan.capacity, plan.quota_for(self._saved)):
+            if has_alarm or data_size <= plan.quota_for(self._saved):
                 self.size = min(data_size, self._saved)
 
     def finish(self) -> None:
         self.is_final = True
         if self._file is not None and self.size != self._saved:
-            self._file.save(b"%d\n" % self.size)
+            self._file.save(b"%b%d\n" % (_PREFIX, self.size))
 
     def stop(self) -> None:
         if self._file is not None:

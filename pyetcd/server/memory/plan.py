@@ -1,21 +1,23 @@
 """Chooses a member's memory limit, from its container or its machine, and divides it.
 
-The top quarter of the limit is headroom. The process, its data and its history share the rest:
+The top quarter of the limit is headroom. The process, its log and its data share the rest:
 
-    | process | data and history | connections | history | slack | requests being processed |
-                                 ^ ceiling: 1/2      1/8     1/8    1/4 of the headroom
+    | process | log | quota | connections | history | slack | requests being processed |
+                            ^ ceiling: 1/2      1/8     1/8    1/4 of the headroom
+
+The history also uses whatever the others leave free below the ceiling.
 """
 
 from typing import Final, NamedTuple
 
 from pyetcd.config import Config
 from pyetcd.server.memory.budget import UNLIMITED
+from pyetcd.server.memory.log_size import MAX_KEPT_BYTES, fit_to_memory
 
 # The minimum headroom, needed because even small containers get large requests. The headroom never
 # exceeds half the memory limit, however, or a container below 96 MiB could hold no data.
 MIN_HEADROOM_BYTES: Final = 64 << 20
-# The memory set aside for the process itself. It is deliberately a little less than an empty member
-# needs, because an overestimate would make the member reject data that fits.
+# The least that the process itself needs. TLS, peers and backups add about a third.
 PROCESS_BYTES: Final = 24 << 20
 # The operating system gets a quarter of a machine's memory, within these bounds.
 MIN_SYSTEM_BYTES: Final = 128 << 20
@@ -30,25 +32,42 @@ class Plan(NamedTuple):
     machine: int
     # The memory that the process may use, excluding its connections
     ceiling: int
-    # The part of the ceiling that is available to data and history
+    # The most that data and history can get, if the process is small and its log is empty
     capacity: int
     # How far the history may exceed the ceiling, and also the cap on `StateBudget.slack`
     margin: int
     # The memory guaranteed to connections, even if the data has reached the ceiling
     connections: int
+    # The memory for recent log entries, which the Raft log and the backups share
+    log: int
+    # The data that fits even if the log is full
+    quota: int
+
+    @property
+    def peak(self) -> int:
+        """The memory that the process may use while it handles requests, excluding connections."""
+        return self.ceiling + 2 * self.margin
 
     def quota_for(self, initial_size: int) -> int:
-        """Return a quota that lets existing data grow a little, as far as the machine holds it."""
+        """Return a quota that lets existing data grow a little, as far as the memory holds it."""
+        # Leave a quarter free, so that an upgrade causes no warning about the quota.
+        quota = max(self.quota, min(initial_size * 4 // 3, self.capacity))
+        return max(quota, self.least_quota(initial_size))
+
+    def least_quota(self, initial_size: int) -> int:
+        """Return the quota that existing data gets even if the process exceeds the plan.
+
+        Only a machine allows that, because its limit is an estimate that nothing enforces.
+        """
         largest = self.machine - MIN_SYSTEM_BYTES // 2 - PROCESS_BYTES
-        return min(initial_size + 2 * self.margin, largest)
+        return min(initial_size + 2 * self.margin, largest) if self.machine else 0
 
     def initial_quota(self, config: Config, size: int, overcounted: int) -> int:
         """Return the quota of a member that starts with `size` bytes; see `MemoryGuard`."""
         configured = config.quota_bytes if config.quota_bytes >= 0 else UNLIMITED
         if self.machine and config.is_quota_given:
             return configured
-        least = self.quota_for(size - overcounted) if self.machine else 0
-        return min(configured, max(self.capacity, least) + overcounted)
+        return min(configured, self.quota_for(size - overcounted) + overcounted)
 
     def describe(self) -> str:
         if self.machine:
@@ -73,7 +92,9 @@ def plan_for(limit: int, machine: int = 0) -> Plan:
     headroom = min(max(limit // 4, MIN_HEADROOM_BYTES), limit // 2)
     ceiling, margin = limit - headroom, headroom // 8
     capacity = max(ceiling - PROCESS_BYTES, margin)
-    return Plan(limit, machine, ceiling, capacity, margin, headroom // 2)
+    log = fit_to_memory(MAX_KEPT_BYTES, limit)
+    quota = max(capacity - PROCESS_BYTES // 3 - log, margin)
+    return Plan(limit, machine, ceiling, capacity, margin, headroom // 2, log, quota)
 
 
 def _needed_memory(config: Config) -> int:

@@ -19,7 +19,7 @@ class Container:
         factor: float = 1,
         machine: int | None = None,
     ) -> None:
-        config = parse(list(flags), {})
+        config = parse(["--data-dir=memory:", *flags], {})
         set_quota(member, config.quota_bytes)
         self._store = member.v3_state.store
         self.limit = limit

@@ -160,3 +160,14 @@ def test_old_keys_are_dropped_before_a_snapshot_install_unless_clients_can_read_
     cluster.heal()
     cluster.run(3)
     assert (counts, store.key_count) == ([0 if restarts else old_count], 15)
+
+
+def test_small_entries_count_with_their_overhead_under_a_memory_limit():
+    cluster = SimulatedCluster(1)
+    server = cluster.leader.server
+    server.budget.memory_limit = 16 * KEPT_BYTES
+    for _ in range(50):
+        propose(cluster.leader, PutRequest(b"a"))
+    cluster.run(0.5)
+    log = server.node.core.log
+    assert 10 < log.last_index - log.base.index < KEPT_BYTES / snapshots.ENTRY_BYTES

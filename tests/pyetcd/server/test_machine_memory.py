@@ -17,7 +17,7 @@ from tests.pyetcd.server.container import Container
 from tests.pyetcd.v3.services.clients import Client
 
 MIB = 1 << 20
-# With the `run_on` fixture, this machine has a capacity of 150 kB and a margin of 6.25 kB.
+# With the `run_on` fixture, this machine has a quota of 137.5 kB and a margin of 6.25 kB.
 TINY = 300_000
 
 
@@ -69,11 +69,11 @@ def restart(client: Client) -> Client:
 @pytest.mark.parametrize(
     ("machine", "limit", "flags", "budgets"),
     [
-        (200, None, [], (26, 16, 38)),
-        (350, None, [], (134, 33, 99)),
-        (1024, None, [], (552, 138, 372)),
-        (1024, 256, [], (168, 42, 116)),
-        (1024, 4096, [], (552, 138, 372)),
+        (200, None, [], (12, 16, 38)),
+        (350, None, [], (112, 28, 99)),
+        (1024, None, [], (496, 124, 372)),
+        (1024, 256, [], (144, 36, 116)),
+        (1024, 4096, [], (496, 124, 372)),
         (512, None, ["--quota-backend-bytes=64MiB"], (64, 16, 180)),
         (6144, None, [], (2048, 512, 512)),
     ],
@@ -109,7 +109,7 @@ def test_log_explains_the_plan_and_warns_of_a_quota_that_does_not_fit(quota, val
     caplog.set_level(logging.INFO, memory_guard.__name__)
     Container(SimulatedCluster(1).leader, None, f"--quota-backend-bytes={quota}", machine=350 * MIB)
     assert "plan for a machine with 350 MiB, less 128 MiB for the system" in caplog.text
-    problem = f"--quota-backend-bytes is {value}, but this machine (350 MiB) fits at most 134 MiB"
+    problem = f"--quota-backend-bytes is {value}, but this machine (350 MiB) fits at most 112 MiB"
     assert f"{problem}; {remedy}" in caplog.messages
 
 
@@ -117,11 +117,11 @@ def test_log_explains_the_plan_and_warns_of_a_quota_that_does_not_fit(quota, val
 def test_full_machine_refuses_writes_until_keys_are_deleted(run_on, caplog):
     client = client_with(0)
     run_on(client.member)
-    assert 145_000 < fill(client) <= 150_000
+    assert 132_500 < fill(client) <= 137_500
     assert "the machine's memory allows only" in caplog.text
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"0", b"1"))
     client.cluster.run(3 * CHECK_SECONDS)
-    assert 140_000 < fill(client) <= 150_000
+    assert 127_500 < fill(client) <= 137_500
 
 
 @pytest.mark.slow
@@ -225,5 +225,28 @@ def test_safe_quota_returns_at_a_restart_after_keys_were_deleted(run_on, caplog)
     client = restart(client)
     run_on(client.member)
     client.cluster.run(5)
-    assert fill(client) <= 150_000
+    assert fill(client) <= 137_500
     assert "already had" not in caplog.text
+
+
+@pytest.mark.slow
+def test_record_of_release_1_8_does_not_limit_the_data_that_it_accepted(run_on, tmp_path):
+    (tmp_path / "member" / initial_size.NAME).write_text("0\n")
+    client = client_with(135_000)
+    run_on(client.member).budget.update()
+    assert fill(client) > 145_000
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("run_on")
+@pytest.mark.parametrize(
+    ("size", "quota"), [(90_000, 137_499), (115_000, 149_999), (140_000, 149_999)]
+)
+def test_container_leaves_space_for_the_data_that_it_first_started_with(tmp_path, size, quota):
+    client = client_with(size)
+    for _ in range(2):
+        budget = Container(client.member, 200_000, f"--data-dir={tmp_path}").budget
+        budget.update()
+        assert budget.quota == quota
+        assert fill(client, quota - 5000) >= quota - 5000
+        client = restart(client)

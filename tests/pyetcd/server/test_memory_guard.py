@@ -53,13 +53,13 @@ def test_limit_is_read_from_cgroup_files(tmp_path, groups, files, limit):
         (None, [], (2048, 512, 512)),
         (16 << 30, [], (2048, 512, 512)),
         (None, ["--quota-backend-bytes=8589934592"], (8192, 512, 512)),
-        (1 << 30, [], (744, 186, 500)),
-        (256 * MIB, [], (168, 42, 116)),
-        (256 * MIB, ["--quota-backend-bytes=0", "--quota-connection-bytes=0"], (168, 42, 116)),
-        (128 * MIB, [], (40, 16, 52)),
+        (1 << 30, [], (688, 172, 500)),
+        (256 * MIB, [], (144, 36, 116)),
+        (256 * MIB, ["--quota-backend-bytes=0", "--quota-connection-bytes=0"], (144, 36, 116)),
+        (128 * MIB, [], (24, 16, 52)),
         (48 * MIB, [], (3, 6, 24)),
         (512 * MIB, ["--quota-backend-bytes=67108864"], (64, 16, 244)),
-        (512 * MIB, ["--quota-connection-bytes=33554432"], (360, 90, 32)),
+        (512 * MIB, ["--quota-connection-bytes=33554432"], (320, 80, 32)),
     ],
 )
 def test_budgets_are_derived_from_the_limit_unless_flags_set_them(limit, flags, budgets, caplog):
@@ -70,8 +70,8 @@ def test_budgets_are_derived_from_the_limit_unless_flags_set_them(limit, flags, 
 @pytest.mark.parametrize(
     ("flag", "value", "most"),
     [
-        ("--quota-backend-bytes=-1", "-1 (no limit)", 168),
-        ("--quota-backend-bytes=2147483648", "2048 MiB", 168),
+        ("--quota-backend-bytes=-1", "-1 (no limit)", 144),
+        ("--quota-backend-bytes=2147483648", "2048 MiB", 144),
         ("--quota-connection-bytes=536870912", "512 MiB", 32),
     ],
 )
@@ -86,12 +86,12 @@ def test_plan_follows_a_changing_limit_and_is_logged_once_each_time(caplog):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, None)
     client = Client(cluster, cluster.leader)
-    for limit, quota in (256 * MIB, 168), (1 << 30, 744), (None, 2048):
+    for limit, quota in (256 * MIB, 144), (1 << 30, 688), (None, 2048):
         container.limit = limit
         cluster.run(3 * budget.CHECK_SECONDS)
         assert client.ask("Maintenance.Status", StatusRequest()).dbSizeQuota == quota * MIB
     assert [line for line in caplog.messages if line.startswith("memory plan")][::2] == [
-        "memory plan for a limit of 256 MiB: storage quota 168 MiB, history 42 MiB, connections"
+        "memory plan for a limit of 256 MiB: storage quota 144 MiB, history 36 MiB, connections"
         " 116 MiB (32 MiB when the quota is full)",
         "memory plan for no limit: storage quota 2048 MiB, history 512 MiB, connections 512 MiB",
     ]
@@ -116,7 +116,7 @@ def test_quota_grows_by_the_overcounted_size_of_v2_strings(letter, width):
         propose(member, command)
         cluster.run(0.1)
         member.state.store.check()
-        assert limits.quota - 168 * MIB == pytest.approx(values * (4 - width) * 10_000, abs=300)
+        assert limits.quota - 144 * MIB == pytest.approx(values * (4 - width) * 10_000, abs=300)
 
     for path, values in ("/a", 1), ("/a", 1), ("/folder/sub/b", 2):
         assert_added_after(put(path, letter + "x" * 10_000), values)
@@ -150,16 +150,16 @@ def test_limit_is_unchanged_while_cgroup_files_are_unreadable():
     container = Container(cluster.leader, 256 * MIB, factor=0)
     container.limit, container.other_bytes = None, 0
     cluster.run(2 * budget.CHECK_SECONDS)
-    assert container.mebibytes == (168, 42, 116)
+    assert container.mebibytes == (144, 36, 116)
 
 
 def test_connection_budget_shrinks_when_the_data_needs_the_memory():
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, 256 * MIB)
-    for used, connections in (200, 32), (24, 116), (112, 72):
+    for used, connections in (200, 28), (192, 32), (24, 116), (112, 72):
         container.other_bytes = used * MIB
         cluster.run(budget.CHECK_SECONDS)
-        assert container.mebibytes == (168, 42, connections)
+        assert container.mebibytes == (144, 36, connections)
 
 
 def test_connection_budget_shrinks_during_a_burst_of_writes_without_waiting_for_the_timer(
@@ -179,7 +179,7 @@ def test_connection_budget_shrinks_during_a_burst_of_writes_without_waiting_for_
 
 @pytest.fixture
 def tiny(monkeypatch: pytest.MonkeyPatch) -> int:
-    """Return a memory limit with a ceiling of 150 kB, all of which is for data."""
+    """Return a limit with a quota of 137.5 kB, a ceiling of 150 kB and a peak of 162.5 kB."""
     monkeypatch.setattr(memory_guard, "MEASURED_BYTES", 1000)
     monkeypatch.setattr(memory_plan, "MIN_HEADROOM_BYTES", 0)
     monkeypatch.setattr(memory_plan, "PROCESS_BYTES", 1)
@@ -195,12 +195,12 @@ def fill(client: Client, prefix: bytes = b"") -> int:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("factor", [1, 1.5, 2])
-def test_data_may_grow_until_the_process_reaches_the_ceiling(tiny, factor):
+@pytest.mark.parametrize("factor", [1.5, 2])
+def test_data_may_grow_until_the_process_reaches_the_peak(tiny, factor):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny, factor=factor)
     fill(Client(cluster, cluster.leader))
-    assert container.measure() == pytest.approx(150_000, abs=6500)
+    assert container.measure() == pytest.approx(162_500, abs=6500)
     assert container.budget.refused_writes["memory_limit"] == 1
 
 
@@ -210,7 +210,7 @@ def test_memory_is_reserved_for_the_snapshot_copy_of_users_and_roles(tiny, api):
     container = Container(cluster.leader, tiny)
     cluster.leader.applier.states[api].auth.size = container.other_bytes = 40_000
     fill(Client(cluster, cluster.leader))
-    assert container.measure() + 40_000 == pytest.approx(150_000, abs=6500)
+    assert container.measure() + 40_000 == pytest.approx(162_500, abs=6500)
 
 
 @pytest.mark.slow
@@ -218,7 +218,7 @@ def test_connection_memory_does_not_lower_the_quota(tiny):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny)
     container.connections.used = tiny
-    assert fill(Client(cluster, cluster.leader)) > 145_000
+    assert fill(Client(cluster, cluster.leader)) > 132_500
 
 
 def test_memory_pressure_without_writes_never_changes_the_state(tiny):
@@ -232,11 +232,11 @@ def test_memory_pressure_without_writes_never_changes_the_state(tiny):
     assert (client.store.compact_revision, client.member.v3_state.alarm_activations) == (-1, 0)
 
 
-def test_keys_can_still_be_overwritten_when_new_data_has_reached_the_ceiling(tiny):
+def test_keys_can_still_be_overwritten_when_new_data_has_reached_the_peak(tiny):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny)
     client = Client(cluster, cluster.leader)
-    container.other_bytes = 140_000
+    container.other_bytes = 152_500
     assert client.ask("KV.Put", PutRequest(b"a", bytes(10_000))).header
     cluster.run(0.1)
     assert container.budget.quota < 20_000
@@ -292,6 +292,7 @@ def test_freed_memory_is_returned_before_the_quota_is_evaluated(tiny, monkeypatc
     client = Client(cluster, cluster.leader)
     container.other_bytes = 100_000
     for number in range(17):
+        container.other_bytes += 15_000 * (number == 16)
         client.ask("KV.Put", PutRequest(b"%d" % (number * is_full), bytes(2800)))
     assert container.budget.quota < 60_000
     monkeypatch.setattr(
@@ -299,7 +300,7 @@ def test_freed_memory_is_returned_before_the_quota_is_evaluated(tiny, monkeypatc
     )
     client.ask("KV.Compact", CompactionRequest(client.store.revision))
     cluster.run(budget.CHECK_SECONDS)
-    assert container.budget.quota > 140_000
+    assert container.budget.quota > 137_000
 
 
 def test_quota_recovers_after_a_spike(tiny):
@@ -312,7 +313,7 @@ def test_quota_recovers_after_a_spike(tiny):
         assert container.budget.quota < 10_000
         container.other_bytes = 1
         cluster.run(budget.CHECK_SECONDS)
-        assert container.budget.quota > 149_000
+        assert container.budget.quota > 137_000
 
 
 @pytest.mark.slow
@@ -320,16 +321,34 @@ def test_full_follower_stops_writes_until_keys_are_deleted_or_its_limit_is_raise
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader)
     container = Container(cluster.followers[0], tiny, factor=2)
-    assert 70_000 < fill(client) < 90_000
+    assert 76_000 < fill(client) < 96_000
     cluster.run(3 * CHECK_SECONDS)
     assert "is deactivated" not in caplog.text
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"0", b"1"))
     cluster.run(3 * CHECK_SECONDS)
-    assert 60_000 < fill(client) < 90_000
+    assert 66_000 < fill(client) < 96_000
     container.limit = tiny // 4
     caplog.clear()
     cluster.run(3 * CHECK_SECONDS)
     assert "is deactivated" not in caplog.text
     container.limit = 2 * tiny
     cluster.run(3 * CHECK_SECONDS)
-    assert 140_000 < fill(client, b"more") < 170_000
+    assert 152_000 < fill(client, b"more") < 182_000
+
+
+@pytest.mark.slow
+def test_quota_holds_while_requests_use_their_part_of_the_headroom(tiny):
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny)
+    quota, container.other_bytes = container.budget.quota, 25_000
+    assert fill(Client(cluster, cluster.leader)) > quota - 3100
+    assert container.budget.quota == quota
+
+
+@pytest.mark.parametrize(("entry_bytes", "is_lowered"), [(25_000, False), (60_000, True)])
+def test_backlog_in_the_log_lowers_the_quota_only_if_it_is_large(tiny, entry_bytes, is_lowered):
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny, factor=0)
+    quota, container.other_bytes = container.budget.quota, 145_000 + entry_bytes
+    Client(cluster, cluster.leader).ask("KV.Put", PutRequest(b"a", bytes(entry_bytes)))
+    assert (container.budget.quota < quota) == is_lowered

@@ -25,7 +25,7 @@ def test_small_excess_lowers_the_quota_after_a_larger_one_has_passed(
     container = Container(cluster.leader, 256 * MIB)
     client = Client(cluster, cluster.leader)
     planned = container.budget.quota
-    for used in (240 * MIB, memory_plan.plan_for(256 * MIB).ceiling):
+    for used in (240 * MIB, memory_plan.plan_for(256 * MIB).peak):
         container.other_bytes = used
         client.ask("KV.Put", PutRequest(b"a", bytes(2000)))
         assert container.budget.quota < planned / 2

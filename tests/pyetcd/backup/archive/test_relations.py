@@ -268,11 +268,14 @@ def test_history_before_the_buffer_is_continued_by_its_clock_or_else_by_its_bran
             assert recent.own_history(listing_of(*backups), state) == (proven or related)[-1:]
 
 
-def test_buffer_drops_only_its_surplus_and_spares_unshipped_entries_until_it_is_full() -> None:
-    server = Mock(**{"node.core.log.base.index": 0})
+@pytest.mark.parametrize(("max_bytes", "limit"), [(5500, 1 << 30), (1 << 30, 16 * 5500)])
+def test_buffer_drops_only_its_surplus_and_spares_unshipped_entries_until_it_is_full(
+    max_bytes: int, limit: int
+) -> None:
+    server = Mock(**{"node.core.log.base.index": 0, "budget.memory_limit": limit})
     # Each entry counts as 1000 bytes.
     server.node.core.log.slice = lambda index, _: [Entry(index, 1, NORMAL, bytes(800), 0)]
-    recent = RecentEntries(server, 5500)
+    recent = RecentEntries(server, max_bytes)
     for index in range(1, 10):
         server.applier.raft_index = index
         recent.collect()

@@ -1,0 +1,15 @@
+"""How much memory recent log entries may use, in the Raft log and in the buffer for backups."""
+
+from typing import Final
+
+# The most log that a member keeps for its followers
+MAX_KEPT_BYTES: Final = 48 << 20
+# The fraction of a memory limit that log entries may use
+MEMORY_SHARE: Final = 1 / 16
+# The approximate memory overhead of an entry, excluding its data
+ENTRY_BYTES: Final = 200
+
+
+def fit_to_memory(log_bytes: int, memory_limit: int) -> int:
+    """Return how much of a buffer for log entries a member with this memory limit can afford."""
+    return min(log_bytes, int(MEMORY_SHARE * memory_limit))

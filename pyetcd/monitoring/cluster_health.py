@@ -152,8 +152,8 @@ async def observe_peer(server: MemberServer, get: Get, member: Member) -> Observ
     if relay is None:
         return await _observe(server, get, member, member.peer_urls, "/report")
     found = await _observe(server, get, member, relay.peer_urls, f"/report?member={member.id:x}")
-    # A timeout does not tell which of the two members is slow.
-    return found._replace(is_frozen=False)
+    # Both of these may describe the relay instead of the member.
+    return found._replace(is_frozen=False, waiting_reason="")
 
 
 async def _observe(
@@ -168,7 +168,7 @@ async def _observe(
     try:
         for attempt in asyncio.as_completed(attempts):
             found = await attempt
-            if found.report or found.is_outdated:
+            if found.report or found.is_outdated or found.waiting_reason:
                 return found
             if found.is_frozen:
                 best = found
@@ -187,6 +187,9 @@ async def _ask(
     try:
         async with step_timeout(seconds, url):
             answer = await get(url + page)
+            # Up to release 1.8, a member without data serves only this page.
+            if answer.status == 404 and (await get(f"{url}/members")).status == 503:
+                return silent._replace(waiting_reason="its log gives the reason")
     except StepTimeout as timeout:
         return silent._replace(is_frozen=timeout.step in _STEPS_OF_THE_PROCESS)
     except Unreachable:
@@ -194,6 +197,8 @@ async def _ask(
     if answer.status == 404:
         return silent._replace(is_outdated=True)
     report = Report.decode(answer.body)
+    if report is not None and not report.has_data:
+        return silent._replace(waiting_reason=report.problem)
     if report is None or report.id != silent.id:
         return silent
     ahead = report.now - clock() / 1e9, report.now - sent

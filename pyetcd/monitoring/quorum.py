@@ -24,6 +24,8 @@ class Observed(NamedTuple):
     is_connected: bool = True
     # Whether the member's host accepted a connection, but its process did not respond
     is_frozen: bool = False
+    # If the member runs without data, why it has not joined the cluster
+    waiting_reason: str = ""
 
     @property
     def label(self) -> str:

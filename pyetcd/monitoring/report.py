@@ -43,6 +43,8 @@ class Report:
     leader: int = 0
     # Why the member is not serving clients, or "" if it is
     problem: str = ""
+    # A member without data has no ID in the cluster, and reports only its `problem`.
+    has_data: bool = True
     # `STOPPED` without a leader that commits, else `WORKING`; "" from release 1.2
     writes: str = ""
     # Whether the member cannot keep up with its leader

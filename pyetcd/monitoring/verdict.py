@@ -90,18 +90,21 @@ def judge(own: Report, members: Sequence[Observed], *, is_from_init: bool = Fals
     newest, up = quorum.newest, quorum.up
     labels = _Labels({member.id: member.label for member in members})
 
-    issues = [*_overload_issues(quorum, labels), *_cluster_issues(quorum, labels[own.id])]
+    issues = [*_overload_issues(quorum, labels), *_cluster_issues(quorum, members, labels[own.id])]
     issues += _alarm_issues(newest, members)
     issues += _version_issues(members)
     for member in members:
         name, found = member.label, []
-        if member.id not in up:
+        if member.id not in up or member.waiting_reason:
             found.append(_down_issue(member, members, quorum, labels, is_from_init))
         else:
             found += _storage_issues(member, quorum)
             if quorum.leader:
                 found += _replication_issues(member, quorum, labels)
         if member.report is not None:
+            if member.report.problem:
+                text = f"{name} does not serve clients: {member.report.problem}."
+                found.append(Issue(WARNING, "not_ready", text, "If this lasts, read its log."))
             found += [*_resource_issues(name, member.report), *_backup_issues(name, member.report)]
             found += _log_issues(name, member.report)
             if member.report.low_directory and member.id not in quorum.full:
@@ -182,7 +185,7 @@ def _overload_issues(quorum: Quorum, labels: _Labels) -> Iterator[Issue]:
         yield Issue(CRITICAL if quorum.tolerance < 0 else WARNING, "overloaded", text, remedy)
 
 
-def _cluster_issues(quorum: Quorum, own_name: str) -> Iterator[Issue]:
+def _cluster_issues(quorum: Quorum, members: Sequence[Observed], own_name: str) -> Iterator[Issue]:
     if quorum.is_cut_off:
         text = f"{own_name} has no leader, although other members have one."
         remedy = f"Use another member's endpoint. {_CHECK_NETWORK}"
@@ -194,12 +197,16 @@ def _cluster_issues(quorum: Quorum, own_name: str) -> Iterator[Issue]:
             remedy = "Use the leader's endpoint."
         yield Issue(CRITICAL, "no_progress", text, remedy, own_name)
     elif not quorum.is_reachable:
+        remedy = "Start the missing members, or repair the network."
+        with_data = {member.id for member in members if not (member.name and member.waiting_reason)}
+        if not is_quorum(quorum.voters, with_data):
+            remedy = "Too many members have no data, so restart them with their old disks."
         yield Issue(
             CRITICAL,
             "no_quorum",
             "No quorum is reachable from here.",
-            "Start the missing members, or repair the network. Only if they are lost for good,"
-            " restart a survivor with --force-new-cluster, or restore a backup.",
+            f"{remedy} Only if they are lost for good, restart a survivor with"
+            " --force-new-cluster, or restore a backup.",
         )
     elif not quorum.leader:
         remedy = "An election takes seconds. If this lasts, read the logs of the members."
@@ -242,7 +249,10 @@ def _down_issue(
         for source, target in lost
         if member.id in (source, target) and (target, source) not in lost
     ]
-    if member.is_frozen:
+    if member.waiting_reason:
+        text = f"{who} is running, but has no data and is waiting: {member.waiting_reason}."
+        remedy = "If it had data before, check that its disk is mounted."
+    elif member.is_frozen:
         text = f"{who} is down or unreachable: it accepts connections, but does not respond."
         remedy = "Its process is probably paused or starved of CPU. Resume or restart it."
     elif one_way:
@@ -306,10 +316,9 @@ def _replication_issues(member: Observed, quorum: Quorum, labels: _Labels) -> It
         elif not member.is_outdated:
             text = f"{name} did not report its state in time, so it was not checked."
             yield Issue(WARNING, "no_report", text, f"It may be overloaded. {_CHECK_NETWORK}")
-    elif report.problem:
-        text = f"{name} does not serve clients: {report.problem}."
-        yield Issue(WARNING, "not_ready", text, "If this lasts, read its log.")
-    elif missing := [labels[target] for target in lost if target in quorum.up - report.reached]:
+        return
+    missing = [labels[target] for target in lost if target in quorum.up - report.reached]
+    if missing and not report.problem:
         text = f"{name} cannot reach {', '.join(missing)}."
         yield Issue(WARNING, "disconnected", text, _CHECK_NETWORK)
 

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import sys
 import time
 from urllib.request import urlopen
@@ -206,3 +207,19 @@ def test_all_members_agree_on_whose_clock_is_wrong(tmp_path, health):
         for member in cluster.members:
             code, printed = health(member.client_url, f"clock of {wrong.name} is 2 hours behind")
             assert (code, printed.count("The clock of")) == (1, 1)
+
+
+def test_members_that_lost_their_disks_say_so(tmp_path, health):
+    with Cluster(tmp_path, flags=["--initial-cluster-state=auto"]) as cluster:
+        survivor, *others = cluster.members
+        for member in others:
+            member.kill()
+            shutil.rmtree(member.data_dir)
+        for member in others:
+            member.start()
+        reason = "is running, but has no data and is waiting: 2 of 3 members have lost their data"
+        for member in others:
+            health(survivor.client_url, f"{member.name} {reason}")
+        code, printed = health(survivor.client_url, "Too many members have no data")
+        assert code == 2
+        assert not re.search("firewall|upgrade", printed)

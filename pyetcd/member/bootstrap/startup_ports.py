@@ -2,7 +2,7 @@
 
 Other members without data read this member's new ID from its peer port. Members with data dial that
 port too, which tells this member that its cluster exists even if `--initial-cluster` is out of
-date. Clients are told why they have to wait, and liveness probes succeed.
+date. Clients and the health report are told why this member waits, and liveness probes succeed.
 """
 
 import asyncio
@@ -21,6 +21,7 @@ from pyetcd.http.ports import Port, serve
 from pyetcd.http.streams import Http2Stream, Streams
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.member.bootstrap.without_data import NO_DATA, Dialer, Waiting
+from pyetcd.monitoring.report import Report
 from pyetcd.protocol.v3_errors import NOT_SENT
 from pyetcd.server.cluster.peer_pages import ROOT_PASSWORD_HEADER
 from raft.transport import Network
@@ -76,7 +77,8 @@ class WaitingPorts:
             Router(routes), clock=time.time, limits=limits, open_stream=_refuse_grpc
         )
         members = Route(b"/members", {b"GET": self._answer_members}, b"GET")
-        self._pages = Listener(Router([members]), clock=time.time, limits=limits)
+        report = Route(b"/report", {b"GET": self._answer_report}, b"GET")
+        self._pages = Listener(Router([members, report]), clock=time.time, limits=limits)
         self._peers = PeerListener(
             self._local(),
             check_hello=self._refuse,
@@ -145,6 +147,10 @@ class WaitingPorts:
 
     def _answer_members(self, request: Request) -> None:
         request.respond(503, self._members_head, self._waiting.page())
+
+    def _answer_report(self, request: Request) -> None:
+        report = Report(has_data=False, problem=self._waiting.reason)
+        request.respond(503, JSON_HEAD, report.encode())
 
     def _hold_client(self, request: Request) -> None:
         if request.is_patient:

@@ -144,3 +144,18 @@ async def test_verdict_waits_until_a_write_to_the_own_disk_turns_out_to_hang() -
     own.stalled, server.node.core.awaits_disk = [FIRST.id], False
     await asyncio.sleep(1)
     assert not json.loads(wire.response().body)["writable"]
+
+
+@pytest.mark.parametrize(
+    ("answers", "reason"),
+    [
+        ([Answer(503, "", Report(has_data=False, problem="why").encode())], "why"),
+        ([Answer(404, "", b""), Answer(503, "", b"{}")], "its log gives the reason"),
+    ],
+    ids=["current", "release 1.8"],
+)
+@virtual
+async def test_member_without_data_is_not_mistaken_for_its_relay_or_an_old_release(answers, reason):
+    for member, expected in (THIRD, reason), (SECOND, ""):
+        found = await observe_peer(server_with_relay(), AsyncMock(side_effect=answers), member)
+        assert (found.waiting_reason, found.is_outdated, found.report) == (expected, False, None)

@@ -118,7 +118,7 @@ def test_each_check_has_its_own_cause(check, fine, wrong):
     assert checks(members(**(fine | wrong))) == [check]
     # Neither the member's role nor another problem may hide the issue.
     leaders = (1,) if check in ("not_ready", "disconnected") else (0, 1, 3)
-    needs_link = check in ("not_ready", "disconnected", "slow_disk", "disk_stalled")
+    needs_link = check in ("disconnected", "slow_disk", "disk_stalled")
     for leader, is_learner, is_linked in product(leaders, (False, True), {True, needs_link}):
         *others, last = members(leader=leader, **(fine | wrong))
         for other in others:
@@ -415,3 +415,22 @@ def test_member_that_rejects_writes_is_not_writable_although_the_cluster_is():
 def test_member_that_is_far_behind_reports_a_lost_quorum_instead():
     observed = members(down=[2], stalled=[3], is_far_behind=True)
     assert judge(observed[2].report, observed).summary.endswith("too few disks are working.")
+
+
+@pytest.mark.parametrize(
+    ("down", "empty"), [([], [3]), ([3], [3]), ([2, 3], [3]), ([2, 3], [2, 3])]
+)
+def test_member_without_data_gives_its_own_reason(down, empty):
+    observed = [
+        member._replace(report=None, waiting_reason="why") if member.id in empty else member
+        for member in members(down=down)
+    ]
+    issues = verdict(observed).issues
+    texts = [issue.text for issue in issues if issue.member == "m3"]
+    assert texts == ["m3 is running, but has no data and is waiting: why."]
+    assert ("Too many members have no data" in issues[0].remedy) == (len(empty) == 2)
+
+
+def test_member_gives_its_reason_even_without_a_leader():
+    issues = verdict(members(leader=0, problem="why")).issues
+    assert "m3 does not serve clients: why." in [issue.text for issue in issues]

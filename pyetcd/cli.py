@@ -38,6 +38,7 @@ from pyetcd.base.system.process import (
     open_standard_streams,
     raise_descriptor_limit,
 )
+from pyetcd.base.system.real_time import process_time
 from pyetcd.base.system.service_status import report_status
 from pyetcd.base.system.watchdog import send_signs_of_life
 from pyetcd.config import Config, ConfigError, Note, ShowAndExit, parse
@@ -276,7 +277,10 @@ async def _start_member(config: Config, on_end: Callable[[], None]) -> Repairing
             watched = asyncio.create_task(send_signs_of_life(os.environ, None))
 
     environment = Environment(
-        memory_limit=container_limit, machine_memory=machine_memory, on_first_start=on_first_start
+        memory_limit=container_limit,
+        machine_memory=machine_memory,
+        on_first_start=on_first_start,
+        cpu_clock=process_time,
     )
     member = RepairingMember(config, die=die, on_removed=on_end, environment=environment)
     is_starting = True

@@ -28,6 +28,7 @@ from pyetcd.member.known_users import KnownUsers
 from pyetcd.member.listeners import Listeners
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.monitoring.cluster_health import ClusterHealth
+from pyetcd.monitoring.cpu_meter import CpuMeter
 from pyetcd.monitoring.disk_probes import ScrapeProbes
 from pyetcd.monitoring.full_disks import FullDisks
 from pyetcd.monitoring.health_checks import HealthChecks
@@ -194,7 +195,9 @@ def assemble(
     health = HealthChecks(server, v3.alarm_names)
     disk_space = DiskSpace(server, host.storage)
     stack.callback(disk_space.stop)
-    reporter = Reporter(server, v3.owned_alarms, metrics, open_api, lambda: disk_space.low)
+    cpu = CpuMeter(server.node.disk_durations)
+    server.pending.slow.is_short_of_cpu = lambda: cpu.is_short
+    reporter = Reporter(server, v3.owned_alarms, metrics, open_api, lambda: disk_space.low, cpu)
     cluster_health = ClusterHealth(server, reporter, get)
     stack.callback(cluster_health.stop)
     metrics_page = MetricsPage(
@@ -255,6 +258,8 @@ def assemble(
 
     def start_upkeep() -> None:
         disk_space.start()
+        if environment.cpu_clock is not None:
+            cpu.start(server.call_later, environment.cpu_clock)
         if backups is not None:
             backups.start()
         if succession is not None:

@@ -59,6 +59,9 @@ class Environment(NamedTuple):
     on_stage: Callable[[Callable[[], str]], None] = lambda explain: None
     # See `raft.CoreConfig`.
     election_pause_seconds: float = 1.0
+    # Returns the CPU seconds of the process. None turns off `CpuMeter`, for a member that shares
+    # its process with other code.
+    cpu_clock: Callable[[], float] | None = None
 
 
 PRODUCTION: Final = Environment()

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.base.system.memory import anonymous_memory
 from pyetcd.config import Config
+from pyetcd.monitoring.cpu_meter import CpuMeter
 from pyetcd.monitoring.metric import Collect, Metric, Rows
 from pyetcd.monitoring.tolerance import observe_members
 from pyetcd.server.memory.budget import UNLIMITED
@@ -76,6 +77,9 @@ class Report:
     # The fields of a `LowDisk`, if there is one
     low_directory: str = ""
     low_free_bytes: int = 0
+    # See `CpuMeter`.
+    is_short_of_cpu: bool = False
+    cpu_starved_share: float = 0.0
     disk_seconds: float = 0.0
     # Whether a write is in progress that may yet turn out to be stalled
     awaits_disk: bool = False
@@ -191,6 +195,7 @@ class Reporter:
     metrics: Collect
     open_api: Callable[[], str] = str
     low_disk: Callable[[], LowDisk | None] = lambda: None
+    cpu: CpuMeter | None = None
 
     def report(self) -> Report:
         server, budget = self.server, self.server.budget
@@ -221,7 +226,7 @@ class Reporter:
             if count
         }
         unusable_crls = rows_of("crl_file_unusable")
-        disk_seconds = server.node.disk_durations.write_seconds
+        cpu = self.cpu or CpuMeter(server.node.disk_durations)
         low_disk = self.low_disk() or LowDisk("", 0)
         reasons = server.reasons(REPORT)
         problems = [reason for reason in reasons if reason in (FAILED, NOT_READY, BEHIND)]
@@ -256,8 +261,10 @@ class Reporter:
             is_fragmented=budget.is_fragmented,
             low_directory=low_disk.directory,
             low_free_bytes=low_disk.free_bytes,
+            is_short_of_cpu=cpu.is_short,
+            cpu_starved_share=cpu.starved_share,
             # Also report a stalled disk as slow, because release 1.2 ignores `stalled`.
-            disk_seconds=max(disk_seconds, STALL_SECONDS if core.disk_stalled else 0.0),
+            disk_seconds=max(cpu.disk_seconds, STALL_SECONDS if core.disk_stalled else 0.0),
             awaits_disk=core.awaits_disk,
             election_seconds=server.config.election_milliseconds / 1000,
             waits_for_votes=True,

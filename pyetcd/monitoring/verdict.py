@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from pyetcd.base.parsers.sizes import size_text
+from pyetcd.monitoring import cpu_meter
 from pyetcd.monitoring.links import BrokenLink
 from pyetcd.monitoring.quorum import Observed, Quorum, assess
 from pyetcd.monitoring.report import Report
@@ -44,6 +45,11 @@ _INIT_REMEDIES: Final = {
     "crl_unusable": "Run `pyetcd apply`; the member's log gives the reason.",
 }
 _CHECK_NETWORK: Final = "Check the network, the firewall, the MTU and the peer certificates."
+# The checks that can fail merely because a member responds late
+_DELAY_CHECKS: Final = (
+    *("no_quorum", "no_leader", "no_progress", "overloaded"),
+    *("member_down", "member_behind", "no_report", "disconnected", "link_relayed"),
+)
 
 
 class _Labels(dict[int, str]):
@@ -117,6 +123,7 @@ def judge(own: Report, members: Sequence[Observed], *, is_from_init: bool = Fals
     issues += _open_api_issues(members)
     issues += _crl_issues(members)
     issues += _clock_issues(members)
+    issues = [_with_cpu_remedy(issue, members, (own.id, quorum.leader)) for issue in issues]
     if is_from_init:
         issues = [
             issue._replace(remedy=_INIT_REMEDIES.get(issue.check, issue.remedy)) for issue in issues
@@ -138,6 +145,25 @@ def judge(own: Report, members: Sequence[Observed], *, is_from_init: bool = Fals
             report.is_backup_missing and not _is_backup_overdue(report) for report in reports
         ),
     )
+
+
+def _with_cpu_remedy(issue: Issue, members: Sequence[Observed], observers: Sequence[int]) -> Issue:
+    """Blame a delay on the CPU if the affected member, or one that observes it, is short of CPU."""
+    affected = [member for member in members if issue.member in ("", member.label)]
+    # A shortage elsewhere does not explain a member that is down, paused or without data.
+    are_running = issue.check not in ("member_down", "no_quorum") or all(
+        member.report for member in affected
+    )
+    names = [
+        member.label
+        for member in members
+        if member.report and member.report.is_short_of_cpu
+        if member in affected or member.id in observers
+    ]
+    if issue.check not in _DELAY_CHECKS or not are_running or not names:
+        return issue
+    cause = f"The likely cause is a shortage of CPU on {', '.join(names)}."
+    return issue._replace(remedy=f"{cause} {cpu_meter.REMEDY}")
 
 
 def _summary(quorum: Quorum, own_name: str) -> str:
@@ -212,7 +238,7 @@ def _cluster_issues(quorum: Quorum, members: Sequence[Observed], own_name: str) 
         remedy = "An election takes seconds. If this lasts, read the logs of the members."
         yield Issue(CRITICAL, "no_leader", "The cluster has no leader.", remedy)
     elif quorum.tolerance < 0 and is_quorum(quorum.voters, quorum.working):
-        remedy = "Check the disks and the network of all members."
+        remedy = "Check the disks, the CPUs and the network of all members."
         yield Issue(CRITICAL, "no_progress", "Writes are not being committed.", remedy)
 
 
@@ -294,7 +320,7 @@ def _storage_issues(member: Observed, quorum: Quorum) -> Iterator[Issue]:
     else:
         if member.id in quorum.behind and not quorum.is_overloaded:
             text = f"{name} is far behind the leader{consequence}."
-            remedy = "If it does not catch up soon, check its disk, its network and the MTU."
+            remedy = "If it does not catch up soon, check its disk, CPU and network, and the MTU."
             yield Issue(severity, "member_behind", text, remedy)
         if report is not None and report.disk_seconds > _SLOW_DISK_SECONDS:
             text = f"The disk of {name} is slow: a write takes {report.disk_seconds * 1000:.0f} ms."
@@ -315,7 +341,13 @@ def _replication_issues(member: Observed, quorum: Quorum, labels: _Labels) -> It
             yield Issue(WARNING, "no_report", text, _CHECK_NETWORK)
         elif not member.is_outdated:
             text = f"{name} did not report its state in time, so it was not checked."
-            yield Issue(WARNING, "no_report", text, f"It may be overloaded. {_CHECK_NETWORK}")
+            remedy = f"It may be overloaded or short of CPU. {_CHECK_NETWORK}"
+            if member.is_frozen:
+                remedy = (
+                    "It accepts connections, so it is probably overloaded or short of CPU. If its"
+                    " log shows neither, check the MTU."
+                )
+            yield Issue(WARNING, "no_report", text, remedy)
         return
     missing = [labels[target] for target in lost if target in quorum.up - report.reached]
     if missing and not report.problem:
@@ -421,6 +453,9 @@ def _memory_issue(name: str, report: Report) -> Issue:
 
 
 def _resource_issues(name: str, report: Report) -> Iterator[Issue]:
+    if report.cpu_starved_share:
+        text = cpu_meter.describe_starvation(name, report.cpu_starved_share)
+        yield Issue(WARNING, "cpu", text, cpu_meter.REMEDY)
     if report.is_fragmented or report.memory_bytes > _MEMORY_SHARE * report.memory_limit > 0:
         yield _memory_issue(name, report)
     if report.is_reload_failing:

@@ -202,7 +202,8 @@ class Leader:
         successor = self._search.advance(self._ticks, self.progress, self._presumed_up())
         if successor and not self.leadership_transfer.transferee:
             self.state.logger.warning(
-                "%x is hindered by a slow, hung or full disk, so it hands over to %x",
+                "%x is hindered by a slow, hung or full disk, or by a lack of CPU, so it hands"
+                " over to %x",
                 self.state.config.server_id,
                 successor,
             )

@@ -341,7 +341,7 @@ class Driver:
             elif raft_index < log.base.index + COMPACTED_ENTRIES:
                 self._log.warning(
                     "%x is more than %d MiB behind and will need another snapshot; it is down, or "
-                    "its link or disk is too slow for the current write rate",
+                    "its link, disk or CPU is too slow for the current write rate",
                     server_id,
                     max_bytes >> 20,
                 )

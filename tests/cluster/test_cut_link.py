@@ -28,7 +28,11 @@ def wait_for_verdict(member, tolerance, expected):
     def is_expected():
         verdict = member.request("GET", "/health/cluster").json()
         # The disk of a busy machine may really be slow.
-        texts = [issue["text"] for issue in verdict["issues"] if issue["check"] != "slow_disk"]
+        texts = [
+            issue["text"]
+            for issue in verdict["issues"]
+            if issue["check"] not in ("slow_disk", "cpu")
+        ]
         return (verdict["failure_tolerance"], texts) == (tolerance, expected)
 
     wait_for(is_expected, PATIENCE_SECONDS, f"{member.name} to report {expected}")

@@ -6,6 +6,8 @@ import re
 import shutil
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
 from urllib.request import urlopen
 
 import pytest
@@ -56,8 +58,8 @@ def test_verdict_follows_failures_without_a_login(tmp_path, health, monkeypatch)
                 assert run(["--endpoints", url, "--user=root:secret", *command.split()]) == 0
         wait_for(lambda: "one API" not in health(url, "are up")[1], 40, "the warning to clear")
         code, printed = health(url, "All 3 members are up; writes continue if 1 fails")
-        # The disk of a busy machine may really be slow.
-        assert (code, printed[:7]) == (0, "HEALTHY") or "is slow" in printed
+        # A busy machine may really have a slow disk, or too little CPU.
+        assert (code, printed[:7]) == (0, "HEALTHY") or re.search("is slow|is starved", printed)
         assert tolerance(url) == 1
 
         hung.stop()
@@ -223,3 +225,26 @@ def test_members_that_lost_their_disks_say_so(tmp_path, health):
         code, printed = health(survivor.client_url, "Too many members have no data")
         assert code == 2
         assert not re.search("firewall|upgrade", printed)
+
+
+def test_starved_member_is_named_by_health_and_its_log(tmp_path, health):
+    with Cluster(tmp_path, size=1) as cluster, ThreadPoolExecutor() as threads:
+        (member,), is_done = cluster.members, Event()
+        member.stop()
+        code, printed = health(member.client_url, "short of CPU", "--command-timeout=300ms")
+        assert code == 3
+        assert "pyetcdctl health" not in printed
+
+        def throttle() -> None:
+            while not is_done.wait(0.02):
+                member.stop()
+                time.sleep(0.3)
+                member.cont()
+
+        threads.submit(throttle)
+        try:
+            wait_for(lambda: "this member is starved of CPU" in member.log, 90, "the warning")
+            patient = "--dial-timeout=20s", "--command-timeout=20s"
+            assert health(member.client_url, f"{member.name} is starved of CPU", *patient)[0]
+        finally:
+            is_done.set()

@@ -18,6 +18,7 @@ BuiltinImporter.exec_module(_time)
 monotonic: Final[Callable[[], float]] = _time.monotonic
 monotonic_ns: Final[Callable[[], int]] = _time.monotonic_ns
 perf_counter: Final[Callable[[], float]] = _time.perf_counter
+process_time: Final[Callable[[], float]] = _time.process_time
 time: Final[Callable[[], float]] = _time.time
 time_ns: Final[Callable[[], int]] = _time.time_ns
 gmtime: Final[Callable[[float], struct_time]] = _time.gmtime

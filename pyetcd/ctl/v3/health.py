@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import click
 
-from pyetcd.client.errors import NotEtcd
+from pyetcd.client.errors import NO_QUORUM, NotEtcd, Symptom, Unavailable
 from pyetcd.client.request import path_hint
 from pyetcd.ctl.grammar import GoCommand, arguments, duration, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
@@ -18,6 +18,10 @@ from pyetcd.ctl.v3.public_pages import ask_members
 # The exit codes follow the convention of Nagios and other monitoring systems.
 _EXIT_CODES: Final = {"healthy": 0, "warning": 1, "critical": 2}
 _UNKNOWN: Final = 3
+_LATE_HINT: Final = (
+    "the member may be paused or short of CPU, so read its log, or raise --dial-timeout and"
+    " --command-timeout"
+)
 _POLL_SECONDS: Final = 0.3
 _WAIT_SECONDS: Final = 300.0
 # How long a normal start may take. Meanwhile, `--wait` also waits for the first backups, and gives
@@ -122,10 +126,18 @@ def _best_verdict(settings: Settings) -> dict[str, Any]:
         or f"{url} serves no health report; for etcd, pyetcd 1.1 or a proxy that forwards only"
         " /v3/, use pyetcdctl endpoint health --cluster"
         if isinstance(error, NotEtcd)
-        else describe(error)
+        else _describe_failure(error)
         for url, error in errors.items()
     )
     raise failure("the health of the cluster is unknown", _UNKNOWN, "\n".join(reasons))
+
+
+def _describe_failure(error: Exception) -> str:
+    """Describe why a member sent no report, without the client's advice to run this command."""
+    text = describe(error).replace(f"; {NO_QUORUM}", "")
+    symptoms = [each.symptom for each in error.attempts] if isinstance(error, Unavailable) else []
+    is_late = isinstance(error, TimeoutError) or Symptom.NO_QUORUM in symptoms
+    return f"{text}; {_LATE_HINT}" if is_late else text
 
 
 def _sees_leader(verdict: dict[str, Any]) -> bool:

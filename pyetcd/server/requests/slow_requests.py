@@ -43,6 +43,8 @@ class Cause(Enum):
     MAJORITY = "majority"
     LEADER = "leader"
     OTHERS = "other requests"
+    # This member was throttled, or other processes took its CPU.
+    CPU = "CPU"
     # Applying the request, which is slow if it changes many keys
     ITSELF = "its own work"
 
@@ -79,6 +81,7 @@ class SlowRequests:
         from the first scan that sees them.
         """
         self.slow_seconds = slow_seconds
+        self.is_short_of_cpu: Callable[[], bool] = lambda: False
         self._look_seconds = min(max(slow_seconds, MIN_LOOK_SECONDS), LOOK_SECONDS)
         # The most recent slow requests, oldest first
         self.latest: deque[SlowRequest] = deque(maxlen=MAX_REMEMBERED)
@@ -141,6 +144,8 @@ class SlowRequests:
     def _cause(self, seconds: float) -> Cause:
         """Return what has delayed requests since the last scan."""
         core = self._node.core
+        if self.is_short_of_cpu():
+            return Cause.CPU
         if seconds > self._look_seconds + _LATE_SECONDS:
             return Cause.OTHERS
         if not core.leader:
@@ -168,6 +173,8 @@ class SlowRequests:
 
     def _add(self, request: object, client: Client | None, seconds: float, cause: Cause) -> None:
         self.count += 1
+        if cause is Cause.ITSELF and self.is_short_of_cpu():
+            cause = Cause.CPU
         ended_at = self._wall_clock()
         if self._second != ended_at // 1_000_000_000:
             self._second = ended_at // 1_000_000_000

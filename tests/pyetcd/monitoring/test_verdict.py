@@ -434,3 +434,34 @@ def test_member_without_data_gives_its_own_reason(down, empty):
 def test_member_gives_its_reason_even_without_a_leader():
     issues = verdict(members(leader=0, problem="why")).issues
     assert "m3 does not serve clients: why." in [issue.text for issue in issues]
+
+
+def test_only_a_lasting_shortage_of_cpu_is_a_warning():
+    assert verdict(members(is_short_of_cpu=True)).status == "healthy"
+    (issue,) = verdict(members(is_short_of_cpu=True, cpu_starved_share=0.9)).issues
+    assert (issue.severity, issue.check, issue.member) == ("warning", "cpu", "m3")
+    assert "90%" in issue.text
+
+
+@pytest.mark.parametrize(("short", "is_blamed"), [(1, True), (2, False), (3, True)])
+def test_silence_is_blamed_on_the_cpu_of_the_member_or_its_leader(short, is_blamed):
+    observed = members(responsive=[3])
+    for member in observed[:2]:
+        member.report.responsive = [1, 2]
+    observed[short - 1].report.is_short_of_cpu = True
+    (issue,) = verdict(observed).issues
+    assert (f"shortage of CPU on m{short}" in issue.remedy) == is_blamed
+    assert ("firewall" in issue.remedy) != is_blamed
+
+
+def test_stopped_members_are_not_blamed_on_the_cpu_of_a_survivor():
+    issues = verdict(members(down=[1, 2], leader=0, is_short_of_cpu=True)).issues
+    assert ["CPU" in issue.remedy for issue in issues] == [False] * 3
+
+
+def test_late_report_of_a_connected_leader_is_not_blamed_on_the_firewall():
+    observed = members(leader=3)
+    observed[2] = observed[2]._replace(report=None, is_frozen=True)
+    (issue,) = verdict(observed).issues
+    assert "short of CPU" in issue.remedy
+    assert "firewall" not in issue.remedy

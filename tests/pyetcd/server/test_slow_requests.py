@@ -147,3 +147,14 @@ def test_slow_change_of_a_non_utf8_path_does_not_crash_a_member(monkeypatch: pyt
     propose(cluster.leader, put(path))
     cluster.run(1)
     assert [latest(member)[0].key for member in cluster.running()] == [b"/\xff"] * 3
+
+
+def test_shortage_of_cpu_is_named_instead_of_the_disk_or_the_request_itself():
+    cluster = SimulatedCluster(1, slow_us=500_000)
+    client = Client(cluster, cluster.leader)
+    slow = client.member.server.pending.slow
+    slow.is_short_of_cpu = lambda: True
+    client.member.process.slow_until = cluster.world.clock.now + SECOND
+    client.ask("KV.Put", PUT)
+    slow.on_slow_apply(PUT, None, 1.0)
+    assert [request.cause for request in slow.latest] == [Cause.CPU] * 2

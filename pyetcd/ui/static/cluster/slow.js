@@ -14,6 +14,7 @@ const FIRST = "this member has started";
 
 const REASONS = {
   disk: "the disk of this member",
+  CPU: "CPU time on this member",
   majority: "the other members",
   leader: "the election of a leader",
 };

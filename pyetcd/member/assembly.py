@@ -198,7 +198,7 @@ def assemble(
     cpu = CpuMeter(server.node.disk_durations)
     server.pending.slow.is_short_of_cpu = lambda: cpu.is_short
     reporter = Reporter(server, v3.owned_alarms, metrics, open_api, lambda: disk_space.low, cpu)
-    cluster_health = ClusterHealth(server, reporter, get)
+    cluster_health = ClusterHealth(server, reporter, get, lambda: cpu.starved_share > 0)
     stack.callback(cluster_health.stop)
     metrics_page = MetricsPage(
         server.call_later,

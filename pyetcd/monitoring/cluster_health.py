@@ -40,10 +40,17 @@ _STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
 
 
 class ClusterHealth:
-    def __init__(self, server: MemberServer, reporter: Reporter, get: Get) -> None:
+    def __init__(
+        self,
+        server: MemberServer,
+        reporter: Reporter,
+        get: Get,
+        is_starved: Callable[[], bool] = bool,
+    ) -> None:
         self._server = server
         self._reporter = reporter
         self._get = get
+        self._is_starved = is_starved
         self._verdicts = SharedRounds(self._page)
         # The requests that this member makes on behalf of others, by the ID of the member asked
         self._relayed: dict[int, SharedRounds[Report | None]] = {}
@@ -108,6 +115,9 @@ class ClusterHealth:
             return [peer for peer in peers if (report := observed[peer.id].report) and test(report)]
 
         is_busy = await fetch(peers)
+        if self._is_starved() or select(lambda report: report.cpu_starved_share):
+            # Every write is long then, and further rounds would outlast the client's timeout.
+            return [*observed.values()]
         is_changing = core.disk_stalled or bool(select(lambda report: report.stalled))
         while (waiting := select(lambda report: report.awaits_disk)) or is_busy:
             if clock() >= deadline:

@@ -23,7 +23,8 @@ def wait_for_disk(server: MemberServer, done: Callable[[], object], seconds: flo
     """Call `done` once it is known whether this member's disk is stalled, or after `seconds`."""
     if server.node.core.awaits_disk and seconds > 0:
         loop = asyncio.get_running_loop()
-        loop.call_later(_CHECK_SECONDS, wait_for_disk, server, done, seconds - _CHECK_SECONDS)
+        deadline = loop.time() + seconds  # The timer is late if this member is short of CPU.
+        loop.call_later(_CHECK_SECONDS, lambda: wait_for_disk(server, done, deadline - loop.time()))
     else:
         done()
 

@@ -159,3 +159,16 @@ async def test_member_without_data_is_not_mistaken_for_its_relay_or_an_old_relea
     for member, expected in (THIRD, reason), (SECOND, ""):
         found = await observe_peer(server_with_relay(), AsyncMock(side_effect=answers), member)
         assert (found.waiting_reason, found.is_outdated, found.report) == (expected, False, None)
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+@virtual
+async def test_verdict_does_not_wait_for_the_long_writes_of_a_starved_member(is_own: bool) -> None:
+    server = FakeServer(members=(FIRST, SECOND))
+    server.config, server.is_learner, server.node.core.awaits_disk = parse([], {}), False, True
+    peer = Report(SECOND.id, cpu_starved_share=0.0 if is_own else 0.9)
+    get = AsyncMock(return_value=Answer(200, "", peer.encode()))
+    health = ClusterHealth(server, Mock(report=lambda: Report(FIRST.id)), get, lambda: is_own)
+    wire = Wire(health.verdict).send(request())
+    await asyncio.sleep(STALL_SECONDS / 2)
+    assert wire.response().status == 200

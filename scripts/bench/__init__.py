@@ -9,6 +9,7 @@ large_lists    the CPU time and memory of large responses
 fairness       how long a large request delays other clients
 scaling        how the cost of a request grows with the data, the members and the watches
 sizes          the memory and disk space of keys, watches and leases
+quota          how much of their reported quota members with little memory accept
 aged           the memory, backup and restart of a member after a week of writes
 write_floor    the least time that a durable write can take on this machine
 audit_cost     what the audit log costs

@@ -122,13 +122,13 @@ def test_member_with_little_memory_keeps_only_the_entries_that_it_has_not_shippe
     with BackedUpCluster(1, interval=10**9) as cluster:
         server, worker = cluster.leader.server, cluster.workers[cluster.leader][1]
         recent = cluster._backups[cluster.leader]._recent
-        server.budget.memory_limit = 64 * 1000
+        server.budget.memory_limit = 64 * 2000
         for _ in range(2):
             worker.seconds = 2
             cluster.write(5)
-            assert recent.last.index - recent.start.index > 10
+            assert recent.last.index - recent.start.index > 15
             worker.seconds = 0.01
             cluster.run(5)
-            assert 1 < recent.last.index - recent.start.index < 5
+            assert 5 < recent.last.index - recent.start.index < 10
         assert len(cluster.storage.backups) == 1
         assert restored_content(cluster.storage.restore()) == cluster.content()

@@ -34,7 +34,7 @@ def test_quota_follows_the_limit_and_refusals_name_it(tmp_path, monkeypatch):
     command = [sys.executable, "-m", "scripts.harness.capped_member", str(tmp_path)]
     with Cluster(tmp_path, size=1, command=command) as cluster:
         (member,) = cluster.members
-        assert "memory plan for a limit of 256 MiB: storage quota 144 MiB" in member.log
+        assert "memory plan for a limit of 256 MiB: storage quota 136 MiB" in member.log
 
         def resize(mebibytes: int) -> None:
             (tmp_path / "sys/fs/cgroup/memory.high").write_text(f"{mebibytes << 20}\n")

@@ -19,6 +19,8 @@ from pyetcd.server.memory.log_size import MAX_KEPT_BYTES, fit_to_memory
 MIN_HEADROOM_BYTES: Final = 64 << 20
 # The least that the process itself needs. TLS, peers and backups add about a third.
 PROCESS_BYTES: Final = 24 << 20
+# The quota counts about this share of the memory that small keys need.
+COUNTED_SHARE: Final = 0.85
 # The operating system gets a quarter of a machine's memory, within these bounds.
 MIN_SYSTEM_BYTES: Final = 128 << 20
 MAX_SYSTEM_BYTES: Final = 1 << 30
@@ -93,7 +95,9 @@ def plan_for(limit: int, machine: int = 0) -> Plan:
     ceiling, margin = limit - headroom, headroom // 8
     capacity = max(ceiling - PROCESS_BYTES, margin)
     log = fit_to_memory(MAX_KEPT_BYTES, limit)
-    quota = max(capacity - PROCESS_BYTES // 3 - log, margin)
+    free = capacity - PROCESS_BYTES // 3 - log
+    # Large values must fit below the ceiling, and small keys below the peak.
+    quota = max(min(free, int(COUNTED_SHARE * (free + 2 * margin))), margin)
     return Plan(limit, machine, ceiling, capacity, margin, headroom // 2, log, quota)
 
 

@@ -27,6 +27,7 @@ def run_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(memory_guard, "MEASURED_BYTES", 1000)
     monkeypatch.setattr(memory_plan, "MIN_HEADROOM_BYTES", 0)
     monkeypatch.setattr(memory_plan, "PROCESS_BYTES", 1)
+    monkeypatch.setattr(memory_plan, "COUNTED_SHARE", 1)
     monkeypatch.setattr(memory_plan, "MIN_SYSTEM_BYTES", 100_000)
     monkeypatch.setattr("pyetcd.base.system.side_thread._STOP_SECONDS", 30)
     # A real member waits for the file when it stops.
@@ -70,10 +71,10 @@ def restart(client: Client) -> Client:
     ("machine", "limit", "flags", "budgets"),
     [
         (200, None, [], (12, 16, 38)),
-        (350, None, [], (112, 28, 99)),
-        (1024, None, [], (496, 124, 372)),
-        (1024, 256, [], (144, 36, 116)),
-        (1024, 4096, [], (496, 124, 372)),
+        (350, None, [], (108, 27, 99)),
+        (1024, None, [], (462, 115, 372)),
+        (1024, 256, [], (136, 34, 116)),
+        (1024, 4096, [], (462, 115, 372)),
         (512, None, ["--quota-backend-bytes=64MiB"], (64, 16, 180)),
         (6144, None, [], (2048, 512, 512)),
     ],
@@ -109,7 +110,7 @@ def test_log_explains_the_plan_and_warns_of_a_quota_that_does_not_fit(quota, val
     caplog.set_level(logging.INFO, memory_guard.__name__)
     Container(SimulatedCluster(1).leader, None, f"--quota-backend-bytes={quota}", machine=350 * MIB)
     assert "plan for a machine with 350 MiB, less 128 MiB for the system" in caplog.text
-    problem = f"--quota-backend-bytes is {value}, but this machine (350 MiB) fits at most 112 MiB"
+    problem = f"--quota-backend-bytes is {value}, but this machine (350 MiB) fits at most 108 MiB"
     assert f"{problem}; {remedy}" in caplog.messages
 
 

@@ -53,13 +53,13 @@ def test_limit_is_read_from_cgroup_files(tmp_path, groups, files, limit):
         (None, [], (2048, 512, 512)),
         (16 << 30, [], (2048, 512, 512)),
         (None, ["--quota-backend-bytes=8589934592"], (8192, 512, 512)),
-        (1 << 30, [], (688, 172, 500)),
-        (256 * MIB, [], (144, 36, 116)),
-        (256 * MIB, ["--quota-backend-bytes=0", "--quota-connection-bytes=0"], (144, 36, 116)),
+        (1 << 30, [], (639, 159, 500)),
+        (256 * MIB, [], (136, 34, 116)),
+        (256 * MIB, ["--quota-backend-bytes=0", "--quota-connection-bytes=0"], (136, 34, 116)),
         (128 * MIB, [], (24, 16, 52)),
         (48 * MIB, [], (3, 6, 24)),
         (512 * MIB, ["--quota-backend-bytes=67108864"], (64, 16, 244)),
-        (512 * MIB, ["--quota-connection-bytes=33554432"], (320, 80, 32)),
+        (512 * MIB, ["--quota-connection-bytes=33554432"], (299, 74, 32)),
     ],
 )
 def test_budgets_are_derived_from_the_limit_unless_flags_set_them(limit, flags, budgets, caplog):
@@ -70,8 +70,8 @@ def test_budgets_are_derived_from_the_limit_unless_flags_set_them(limit, flags, 
 @pytest.mark.parametrize(
     ("flag", "value", "most"),
     [
-        ("--quota-backend-bytes=-1", "-1 (no limit)", 144),
-        ("--quota-backend-bytes=2147483648", "2048 MiB", 144),
+        ("--quota-backend-bytes=-1", "-1 (no limit)", 136),
+        ("--quota-backend-bytes=2147483648", "2048 MiB", 136),
         ("--quota-connection-bytes=536870912", "512 MiB", 32),
     ],
 )
@@ -86,12 +86,12 @@ def test_plan_follows_a_changing_limit_and_is_logged_once_each_time(caplog):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, None)
     client = Client(cluster, cluster.leader)
-    for limit, quota in (256 * MIB, 144), (1 << 30, 688), (None, 2048):
+    for limit, quota in (256 * MIB, 136), (1 << 30, 639), (None, 2048):
         container.limit = limit
         cluster.run(3 * budget.CHECK_SECONDS)
-        assert client.ask("Maintenance.Status", StatusRequest()).dbSizeQuota == quota * MIB
+        assert client.ask("Maintenance.Status", StatusRequest()).dbSizeQuota >> 20 == quota
     assert [line for line in caplog.messages if line.startswith("memory plan")][::2] == [
-        "memory plan for a limit of 256 MiB: storage quota 144 MiB, history 36 MiB, connections"
+        "memory plan for a limit of 256 MiB: storage quota 136 MiB, history 34 MiB, connections"
         " 116 MiB (32 MiB when the quota is full)",
         "memory plan for no limit: storage quota 2048 MiB, history 512 MiB, connections 512 MiB",
     ]
@@ -116,7 +116,7 @@ def test_quota_grows_by_the_overcounted_size_of_v2_strings(letter, width):
         propose(member, command)
         cluster.run(0.1)
         member.state.store.check()
-        assert limits.quota - 144 * MIB == pytest.approx(values * (4 - width) * 10_000, abs=300)
+        assert limits.quota - 136 * MIB == pytest.approx(values * (4 - width) * 10_000, abs=300)
 
     for path, values in ("/a", 1), ("/a", 1), ("/folder/sub/b", 2):
         assert_added_after(put(path, letter + "x" * 10_000), values)
@@ -150,7 +150,7 @@ def test_limit_is_unchanged_while_cgroup_files_are_unreadable():
     container = Container(cluster.leader, 256 * MIB, factor=0)
     container.limit, container.other_bytes = None, 0
     cluster.run(2 * budget.CHECK_SECONDS)
-    assert container.mebibytes == (144, 36, 116)
+    assert container.mebibytes == (136, 34, 116)
 
 
 def test_connection_budget_shrinks_when_the_data_needs_the_memory():
@@ -159,7 +159,7 @@ def test_connection_budget_shrinks_when_the_data_needs_the_memory():
     for used, connections in (200, 28), (192, 32), (24, 116), (112, 72):
         container.other_bytes = used * MIB
         cluster.run(budget.CHECK_SECONDS)
-        assert container.mebibytes == (144, 36, connections)
+        assert container.mebibytes == (136, 34, connections)
 
 
 def test_connection_budget_shrinks_during_a_burst_of_writes_without_waiting_for_the_timer(
@@ -183,6 +183,7 @@ def tiny(monkeypatch: pytest.MonkeyPatch) -> int:
     monkeypatch.setattr(memory_guard, "MEASURED_BYTES", 1000)
     monkeypatch.setattr(memory_plan, "MIN_HEADROOM_BYTES", 0)
     monkeypatch.setattr(memory_plan, "PROCESS_BYTES", 1)
+    monkeypatch.setattr(memory_plan, "COUNTED_SHARE", 1)
     return 200_000
 
 

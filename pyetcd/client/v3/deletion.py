@@ -18,9 +18,11 @@ async def watch_for_deletion(
     after: int,
     *,
     is_own: bool,
-    on_put: Callable[[KeyValue], None] = lambda _: None,
+    is_lost: Callable[[KeyValue], bool] = lambda _: False,
 ) -> bool:
     """Return True when a key is deleted after a revision, or False if that may have been missed.
+
+    A put counts as a deletion if `is_lost` returns True for it.
 
     Raises Refused if the watch is rejected, and Unavailable if it cannot be opened.
     """
@@ -30,7 +32,6 @@ async def watch_for_deletion(
         await connection.open()
         while True:
             for event in (await connection.next()).events:
-                if event.is_deletion:
+                if event.is_deletion or is_lost(event.kv):
                     return True
-                on_put(event.kv)
     return False

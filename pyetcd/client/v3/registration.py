@@ -204,7 +204,7 @@ class Registration:
             while True:
                 try:
                     if await watch_for_deletion(
-                        gateway, key, revision, is_own=True, on_put=self._note
+                        gateway, key, revision, is_own=True, is_lost=self._is_lost
                     ):
                         return
                     await asyncio.sleep(_PAUSE_SECONDS)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from pyetcd.client import Client, Refused, Unavailable
-from pyetcd.client.v3 import background
+from pyetcd.client.v3 import background, registration
 from scripts.harness.processes import wait_for
 from scripts.sim.coordination.machine import Route
 from tests.locks.sites import LONG_TTL, GatewayProgram, V3Program, etcd_site
@@ -185,17 +185,15 @@ def test_only_the_newest_registration_of_a_client_restores_its_key(site):
 
 
 @pytest.mark.slow
-def test_earlier_value_that_comes_back_as_from_a_backup_is_replaced(site):
+def test_earlier_value_that_comes_back_as_from_a_delayed_request_is_replaced(site):
     program = site.program()
     enter(site, program, "old")
     old_lease = call(site, program, "get", KEY).lease
-    enter(site, program, "new", ttl_seconds=4)
-    new_lease = call(site, program, "get", KEY).lease
+    enter(site, program, "new")
     program.loop.create_task(program.client.put(KEY, "old", lease=old_lease))
-    site.run(0.1)
-    call(site, program, "lease_revoke", new_lease)
     site.run(3)
-    assert call(site, program, "get_value", KEY) == b"new"
+    kv = call(site, program, "get", KEY)
+    assert (kv.value, kv.version) == (b"new", 4)
 
 
 def test_value_that_was_written_with_the_registrations_lease_is_restored(site):
@@ -243,3 +241,16 @@ def test_optional_registration_raises_what_would_never_pass(etcd, monkeypatch):
             pass
     with etcd.client.register(KEY, "ours", required=False):
         assert etcd.client.get_value(KEY) == b"ours"
+
+
+def test_optional_registration_outlasts_a_full_database(site, monkeypatch):
+    async def refuse(*_):
+        raise Refused(429, "etcdserver: mvcc: database space exceeded")
+
+    program = site.program()
+    with monkeypatch.context() as patch:
+        patch.setattr(registration.Registration, "_put", refuse)
+        _, entered = enter(site, program, "ours", required=False)
+    assert entered.is_set()
+    site.run(1.5)
+    assert call(site, program, "get_value", KEY) == b"ours"

@@ -22,6 +22,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from pyetcd.client import AsyncClient, Client, Closed, InvalidSettings, renewal, tls_context, v2
+from pyetcd.client.errors import PermissionDenied
 from pyetcd.client.event_loop import new_event_loop
 from pyetcd.client.v3.settings import follower, live
 
@@ -150,6 +151,25 @@ def settings(url: str) -> None:
     in_child(rejected, os._exit)
 
 
+def settings_without_access(url: str) -> None:
+    """A child that is denied access keeps its parent's value, and catches up later."""
+    root = Client(url, username="root", password="secret")
+    root.user_add("app", "secret")
+    root.user_grant_role("app", "root")
+    config = Client(url, username="app", password="secret").settings("app/", dict)
+    logging.disable(logging.WARNING)
+    follower.START_SECONDS = live.START_SECONDS = 60
+    root.user_revoke_role("app", "root")
+
+    def work() -> None:
+        assert (type(config.error), config.value) == (PermissionDenied, {})
+        root.user_grant_role("app", "root")
+        config.wait_for(root.put("app/n", "1"))
+        assert config.value == {"n": "1"}
+
+    in_child(work, os._exit)
+
+
 def settings_with_gevent(url: str) -> None:
     settings(url)
 
@@ -165,6 +185,8 @@ def asyncio_settings(url: str) -> None:
                 assert config.value == {"n": "1"}
 
             in_child(lambda: asyncio.run(child()), os._exit)
+        # Closed settings need no event loop.
+        in_child(lambda: (config.error, config.value), os._exit)
 
     asyncio.run(parent())
 

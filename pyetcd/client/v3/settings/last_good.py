@@ -92,7 +92,9 @@ class LastGood(Generic[Parsed]):
             if inspect.iscoroutine(value):
                 value.close()
                 raise TypeError(_NOT_ASYNC)
-        except (Exception, SystemExit) as error:
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:  # Even SystemExit or gevent's Timeout must not end updates.
             rejection = InvalidSettings(
                 f"the settings under {self.prefix!r} at revision {snapshot.revision} were rejected"
                 f" with {type(error).__name__}{self._hint(snapshot.values)}"

@@ -108,6 +108,8 @@ class LiveSettings(Generic[T]):
 
         self._good.mark_unconfirmed()
         try:
+            if self._is_closed:
+                raise Closed
             self._find_loop().call_soon_threadsafe(launch)
         except Closed:
             self._is_closed = True

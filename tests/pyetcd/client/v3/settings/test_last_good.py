@@ -1,6 +1,8 @@
-"""Which value a process without a cluster uses, and how old it considers that value."""
+"""Which value a process uses, and how old it considers that value."""
 
+import asyncio
 import time
+from unittest.mock import Mock
 
 import pytest
 
@@ -10,11 +12,48 @@ from pyetcd.client.v3.settings.last_good import LastGood
 from pyetcd.client.v3.settings.snapshot import Snapshot
 
 
+@pytest.fixture
+def file(tmp_path):
+    return CacheFile(tmp_path / "cache.json", "app/", ["http://a"])
+
+
+def snapshot(rate, revision):
+    return Snapshot({"rate": rate}, revision, 0, time.time() - 3600)
+
+
 @pytest.mark.parametrize(("revision", "source", "hours"), [(4, "parent", 2), (6, "file", 1)])
-def test_child_uses_the_newer_of_its_parents_value_and_the_file(tmp_path, revision, source, hours):
-    good = LastGood("app/", dict, CacheFile(tmp_path / "cache.json", "app/", ["http://a"]))
+def test_child_uses_the_newer_of_its_parents_value_and_the_file(file, revision, source, hours):
+    good = LastGood("app/", dict, file)
     good.offer(Snapshot({"from": "parent"}, 5, 0, time.time() - 7200))
     good.mark_unconfirmed()
     good.fall_back(Snapshot({"from": "file"}, revision, 0, time.time() - 3600), Unavailable(()))
     assert good.value == {"from": source}
     assert round((time.monotonic() - good.stale_since) / 3600) == hours
+
+
+def test_child_returns_from_the_file_to_its_parents_value_if_the_cluster_does(file):
+    good = LastGood("app/", dict, file)
+    good.offer(snapshot("1", 1))
+    good.fall_back(snapshot("2", 2), Unavailable(()))
+    good.offer(snapshot("1", 3))
+    assert good.value == {"rate": "1"}
+
+
+def test_rejected_change_does_not_make_a_stale_value_younger(file):
+    good = LastGood("app/", lambda keys: int(keys["rate"]), file)
+    good.fall_back(snapshot("1", 1), Unavailable(()))
+    good.offer(snapshot("invalid", 2))
+    assert round((time.monotonic() - good.stale_since) / 3600) == 1
+
+
+def test_function_that_consumes_its_keys_does_not_empty_the_file(file):
+    LastGood("app/", lambda keys: keys.pop("rate"), file).offer(snapshot("1", 1))
+    assert file.load().values == {"rate": "1"}
+
+
+def test_every_exception_but_an_interrupt_only_rejects_the_change():
+    good = LastGood("app/", Mock(side_effect=[asyncio.CancelledError, KeyboardInterrupt]), None)
+    good.offer(snapshot("1", 1))
+    assert "CancelledError" in str(good.rejection)
+    with pytest.raises(KeyboardInterrupt):
+        good.offer(snapshot("2", 2))

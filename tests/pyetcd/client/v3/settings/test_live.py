@@ -166,7 +166,7 @@ def test_unwritable_cache_stops_nothing_and_is_written_later(server, start, tmp_
     wait_for(file.exists, 30, "the file")
 
 
-def test_rejected_login_is_raised_at_the_start_and_reported_later(server, start):
+def test_rejected_login_is_raised_at_the_start_and_reported_later(server, start, caplog):
     start().close()
     server.enable_auth("secret")
     root = server.client
@@ -176,12 +176,14 @@ def test_rejected_login_is_raised_at_the_start_and_reported_later(server, start)
             start(username=user, password=password)
     root.user_grant_role("app", "root")
     config = start(username="app", password="secret")
+    caplog.clear()
     root.user_revoke_role("app", "root")
     root.put("app/rate", "2")
     wait_for(lambda: isinstance(config.error, PermissionDenied), 30, "the error")
     assert config.value == 1
     root.user_grant_role("app", "root")
     wait_for(lambda: (config.value, config.error) == (2, None), 30, "the recovery")
+    assert "cannot read the settings under 'app/'" in caplog.text
 
 
 def test_rejected_certificate_is_raised_despite_a_cache(init_cluster, tmp_path):

@@ -149,10 +149,10 @@ class Client(BlockingAdmin):
         `value` of the returned object. If it raises an exception, the previous value stays.
 
         The accepted keys are saved in `cache_file`. If the cluster does not provide valid settings
-        within two seconds, the program starts from that file, and catches up later.
+        within 2.4 seconds, the program starts from that file, and catches up later.
 
-        Without a usable file, this raises Unavailable or InvalidSettings instead. Rejected
-        credentials always raise Refused, or for a certificate, Unavailable.
+        Without a usable file, this raises Unavailable or InvalidSettings instead. Credentials
+        that are rejected in that time raise Refused, or for a certificate, Unavailable.
         """
         gateway, cancel_on_close = self._client._gateway, self._client._cancel_on_close
         settings = BlockingSettings(gateway, cancel_on_close, prefix, parse, cache_file)
@@ -448,7 +448,7 @@ class Client(BlockingAdmin):
         leaves the key alone while another program has overwritten it.
 
         If the first attempt fails, its error is raised. With `required=False`, the block starts
-        within two seconds even if the cluster is unavailable, and the client keeps trying. Invalid
+        within 2.4 seconds even if the cluster is unavailable, and the client keeps trying. Invalid
         arguments and rejected credentials are still raised.
         """
         return self._enter(

@@ -4,9 +4,10 @@ from http import HTTPStatus
 from typing import Final
 
 from pyetcd.client.errors import BAD_LOGINS, PermissionDenied, Refused, Unavailable, bare
+from pyetcd.client.transport import CONTINUE_SECONDS
 
-# How long such a program waits for the cluster
-START_SECONDS: Final = 2.0
+# How long such a program waits for the cluster: enough to skip a hung member and ask the next one
+START_SECONDS: Final = CONTINUE_SECONDS + 0.4
 
 
 def denies_access(error: Exception) -> bool:

@@ -214,7 +214,7 @@ def test_optional_registration_starts_in_an_outage_and_replaces_an_old_key_later
     program.cut_off()
     required, _ = enter(site, program, "required")
     _, entered = enter(site, program, "ours", required=False)
-    assert site.within(2, entered.is_set)
+    assert site.within(2.5, entered.is_set)
     site.run(30)
     assert isinstance(required.exception(), Unavailable)
     assert 1 <= caplog.text.count("is not registered yet") <= 2
@@ -254,3 +254,17 @@ def test_optional_registration_outlasts_a_full_database(site, monkeypatch):
     assert entered.is_set()
     site.run(1.5)
     assert call(site, program, "get_value", KEY) == b"ours"
+
+
+@pytest.mark.slow
+def test_start_allows_enough_time_to_skip_a_member_that_hangs(caplog):
+    with etcd_site(V3Program, servers=3) as site:
+        program = site.program()
+        member_id = min(program.machine.members)
+        endpoints = program.client._endpoints
+        endpoints.prefer(min(endpoints.urls))
+        program.machine.route(member_id, Route.BLACK_HOLED)
+        _, entered = enter(site, program, "ours", required=False)
+        assert not entered.is_set()
+        assert site.within(3, entered.is_set)
+        assert "is not registered yet" not in caplog.text

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from pyetcd.base.certificates.files import FileState, file_state
 from pyetcd.base.certificates.pem import load_cert_chain, load_verify_locations
+from pyetcd.base.certificates.system_cas import trust_system_cas
 from pyetcd.moved import logger_name
 
 log = logging.getLogger(logger_name(__name__))
@@ -36,7 +37,7 @@ def client_context(ca_file: str | None = None) -> ssl.SSLContext:
     if ca_file:
         context.load_verify_locations(os.path.abspath(ca_file))
     else:
-        context.load_default_certs(ssl.Purpose.SERVER_AUTH)
+        trust_system_cas(context, ssl.Purpose.SERVER_AUTH)
     if path := os.environ.get("SSLKEYLOGFILE"):
         # As in `ssl.create_default_context`, this allows decrypting captured traffic.
         context.keylog_filename = path

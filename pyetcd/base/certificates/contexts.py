@@ -13,6 +13,7 @@ from pyetcd.base.certificates.clients import (
 from pyetcd.base.certificates.connections import CheckedContext
 from pyetcd.base.certificates.files import TlsFiles
 from pyetcd.base.certificates.pem import load_cert_chain, load_verify_locations
+from pyetcd.base.certificates.system_cas import trust_system_cas
 from pyetcd.base.certificates.weakness import REFUSED, Weakness
 
 
@@ -80,7 +81,7 @@ def _load(
         except OSError as error:
             raise TlsError(f"{flag} {path}: no certificates in it ({_reason(error)})") from None
     if not authorities:
-        context.load_default_certs(purpose)
+        trust_system_cas(context, purpose)
 
 
 def _load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: str) -> None:

@@ -87,6 +87,7 @@ Simulations and faults (tests/faults.md)
   test-kubernetes    run a Kubernetes control plane and the Helm chart, as root
   test-machines      run every task of pyetcd apply on containers with systemd, as root
   test-containers    run the image and the Compose file on Docker Engine
+  test-archive       build the Linux archive, and run it in a root without Python, as root
   test-wine          run a cluster, the fixtures and the lab on Windows' Python, under Wine
   mutants            check that the simulators find known bugs
   mutation-test      print small changes that the tests miss
@@ -108,6 +109,7 @@ Generated files
 
 Builds and tools
   wheel              compile pyetcd into build/wheel
+  archive            build the Linux archive in dist, which brings its own Python
   release            build the files of a release in dist
   venv               create .venv
   etcd               build etcd 3.7 for the extended tests
@@ -120,6 +122,7 @@ endef
 
 .PHONY: help setup check lint fix test test-slow test-extended check-release backup-space
 .PHONY: test-imitated-mac test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
+.PHONY: archive test-archive
 .PHONY: sim-coordination sim-links long-run test-kubernetes test-machines test-containers test-wine etcd helm python-etcd3 client-faults drivers
 .PHONY: mutants mutation-test safety-mutants bench scoreboard run start kill docs site site-serve messages client lock ci clean venv
 
@@ -160,7 +163,7 @@ test-wine: $(TOOLS)
 	$(BIN)/python -m scripts.laptops --wine --only story
 
 # What CI leaves out to stay within 45 minutes. RELEASING.md says which tests belong here.
-test-extended: $(TOOLS) $(NEWEST_ETCD) $(SEAWEEDFS) site test-wheel test-pure test-imitated-mac
+test-extended: $(TOOLS) $(NEWEST_ETCD) $(SEAWEEDFS) archive site test-wheel test-pure test-imitated-mac
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 -p raft -p pyetcd -p examples --exclude '/test_|examples/web'
 	$(BIN)/python -m scripts.laptops --wine --only quick
@@ -196,6 +199,13 @@ test-conda: $(CONDA_WHEEL)
 	$(<D)/bin/python -W error -m scripts.sim.coordination --seeds 1
 
 wheel: $(WHEEL)
+
+archive:
+	@$(CHECK_PYTHON)
+	@$(PYTHON) -m scripts.archive
+
+test-archive: $(TOOLS) archive
+	$(PYTEST) -m extended tests/deploy/test_archive.py
 
 # Builds the files of a release in dist: `raft`, the client, the `etcd3` alias, the sources, and from them a compiled wheel for each
 # Python, which is then tried in a new environment. uv downloads the Pythons that are not installed.
@@ -303,7 +313,7 @@ test-kubernetes: $(TOOLS) $(KUBERNETES) $(HELM) $(SEAWEEDFS)
 	$(BIN)/python -m scripts.kubernetes $(if $(ONLY),--only $(ONLY))
 
 # `pyetcd apply` on Debian containers with systemd; needs root. See tests/faults.md.
-test-machines: $(TOOLS)
+test-machines: $(TOOLS) $(if $(ONLY),$(filter archive,$(ONLY)),archive)
 	$(BIN)/python -m scripts.machines $(if $(ONLY),--only $(ONLY)) $(if $(filter-out 0,$(COMPILED)),--compiled)
 
 # The image on the running Docker Engine, or else on a private one; see tests/faults.md.

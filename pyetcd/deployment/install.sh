@@ -4,8 +4,9 @@
 #     sudo sh install.sh [--prepare | --no-start] [SOURCE]
 #     sudo sh install.sh --uninstall
 #
-# SOURCE is pyetcd's source archive, a clone, a wheel or a directory of wheels. Each one is built in
-# an environment of its own, to which /opt/pyetcd then links. Without it, the program stays as it is.
+# SOURCE is pyetcd's Linux archive, its source archive, a clone, a wheel or a directory of wheels.
+# Each one gets a directory of its own, to which /opt/pyetcd then links. Without SOURCE, the program
+# stays as it is.
 #
 # Run the script again to install another release, or new certificates or settings. It overwrites
 # no file that was edited on this machine, undoes no revocation, and never restarts a running member.
@@ -245,6 +246,8 @@ install_packages() {
 find_python() {
     for candidate; do
         python=$(command -v "$candidate") &&
+            # After an upgrade of the distribution, a link such as python3 leads to another version.
+            python=$(realpath "$python") &&
             runuser -u pyetcd -- "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null &&
             return
     done
@@ -291,7 +294,47 @@ pip_install() {
 
 has_wheels() { ls "$source"/*.whl >/dev/null 2>&1; }
 
-# Creates the environment `release`. Only a complete one has the file `release`.
+require_memory_to_compile() {
+    available=$((($(sed -n 's/^\(MemAvailable\|SwapFree\): *\([0-9]*\).*/+\2/p' /proc/meminfo)) / 1024))
+    [ $available -ge 550 ] ||
+        fail "compiling pyetcd needs 550 MiB of memory, but only $available are available; pass the" \
+            "Linux archive from make archive or a directory of wheels instead, or add swap"
+}
+
+# Creates the directory `release`, which is deleted again unless `finish_release` succeeds.
+begin_release() {
+    # If memory runs out, the kernel should kill this script instead of a running member.
+    echo 1000 2>/dev/null > /proc/self/oom_score_adj || true
+    release=$(mktemp -d "$releases/$id.XXXX")
+    trap '[ -s "$release/release" ] || rm -rf "$release"' EXIT
+    trap 'exit 1' HUP INT PIPE TERM
+    chmod 755 "$release"
+}
+
+# finish_release VERB: marks the directory as complete, with the file `release`.
+finish_release() {
+    built=$("$release/bin/pyetcd" --version) || fail "the new program does not start"
+    echo "$built" | sed -n "s/^pyetcd Version:/$1 pyetcd/p"
+    sync -f "$release"
+    echo "$id" > "$release/release"
+    sync "$release/release"
+}
+
+is_linux_archive() { tar -t -z -f "$source" 2>/dev/null | head -n 1 | grep -qx '[^/]*/PLATFORM'; }
+
+unpack() {
+    architecture=$(tar -x -z -O -f "$source" 2>/dev/null | head -n 1)
+    [ "$architecture" = "$(uname -m)" ] ||
+        fail "${source##*/} is for $architecture, but this machine is $(uname -m); build an archive" \
+            "on that architecture, or install from the sources if the machines differ"
+    require_space $releases 150
+    begin_release
+    tar -x -z -f "$source" --no-same-owner --strip-components=1 -C "$release" &&
+        (cd "$release" && sha256sum --check --quiet SHA256SUMS >&2) ||
+        fail "${source##*/} is damaged, or could not be unpacked; copy or build it again"
+    finish_release unpacked
+}
+
 build() {
     kind=sources pip_wheel=
     case $source in *.whl) kind=wheel ;; esac
@@ -300,15 +343,11 @@ build() {
         # With pip's own wheel, the machine needs no package besides Python.
         pip_wheel=$(find "$source" -maxdepth 1 -name 'pip-*.whl' | head -n 1)
     fi
+    [ $kind != sources ] || require_memory_to_compile
     choose_python
     install_tools
     [ $kind != sources ] || echo "compiling pyetcd with $version, which takes a few minutes"
-    # If memory runs out, the kernel should kill the build instead of a running member.
-    echo 1000 2>/dev/null > /proc/self/oom_score_adj || true
-    release=$(mktemp -d "$releases/$id.XXXX")
-    trap '[ -s "$release/release" ] || rm -rf "$release"' EXIT
-    trap 'exit 1' HUP INT PIPE TERM
-    chmod 755 "$release"
+    begin_release
     "$python" -I -m venv ${pip_wheel:+--without-pip} "$release"
     if [ $kind = wheels ]; then
         pip_install --no-index --find-links "$source" "pyetcd-server$extras"
@@ -319,11 +358,7 @@ build() {
         if [ -e "$1" ]; then set -- --constraint "$1"; else set --; fi
         pip_install "$@" "pyetcd-server$extras"
     fi
-    built=$("$release/bin/pyetcd" --version) || fail "the new program does not start"
-    echo "$built" | sed -n 's/^pyetcd Version:/built pyetcd/p'
-    sync -f "$release"
-    echo "$id" > "$release/release"
-    sync "$release/release"
+    finish_release built
 }
 
 # Lists the files that identify `source`. In a clone, that excludes what a build leaves behind.
@@ -347,7 +382,7 @@ provide_program() {
     for release in "$releases/$id".*; do
         [ ! -s "$release/release" ] || ! works "$release" || return 0
     done
-    build
+    if is_linux_archive; then unpack; else build; fi
 }
 
 switch_program() {

@@ -25,8 +25,9 @@ class MemberProcess:
     """Starts a member, which appends its output to a log."""
 
     def __init__(self, flags: Mapping[str, object], log_path: Path) -> None:
-        # With -P, sources in the current directory do not hide a compiled installation.
-        command = [sys.executable, "-P", "-m", __name__]
+        # With -P, sources in the current directory do not hide a compiled installation. -I also
+        # ignores the PYTHON variables, as the archive's commands do.
+        command = [sys.executable, "-I" if sys.flags.isolated else "-P", "-m", __name__]
         command += [f"--{flag}={value}" for flag, value in flags.items()]
         # Settings for another server would conflict with the flags, or open ports to the network.
         ignored = ["ETCD_CONFIG_FILE", "ETCD_LISTEN_", "ETCD_WAL_DIR"]

@@ -74,7 +74,7 @@ def run(admin: Administrator, names: list[str]) -> int:
         say(f"======== {name}")
         began, result, admin.writer.longest_gap_seconds = time.monotonic(), "passed", 0.0
         try:
-            if not has_cluster and name not in ("upgrade", "deploy"):
+            if not has_cluster and name not in ("upgrade", "deploy", "archive"):
                 tasks.install(admin)
             TASKS[name](admin)
             has_cluster = True

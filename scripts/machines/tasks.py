@@ -11,6 +11,7 @@ from typing import Final, TypeAlias
 
 from pyetcd.deployment.authority import parse_certificates
 from pyetcd.deployment.machines import CLIENT_PORT
+from scripts.harness.archive import newest_archive
 from scripts.harness.releases import ROOT, extract
 from scripts.machines.administrator import Administrator
 from scripts.machines.image import NEW_WHEELS, OLD_COMMIT, OLD_WHEELS
@@ -27,19 +28,22 @@ _LOCAL_EDIT: Final = "ETCD_MAX_BACKUPS=17"
 _SHIPPING_SECONDS: Final = 8
 
 
-def install(admin: Administrator, sources: Path = ROOT, wheels: Path = NEW_WHEELS) -> None:
+def install(admin: Administrator, sources: Path = ROOT, program: Path = NEW_WHEELS) -> None:
     """Deploy a release on new machines with its own commands, and add the application."""
     admin.forget_cluster()
     machines = admin.machines[:3]
     admin.create(machines)
+    if program == newest_archive():
+        for machine in machines:
+            machine.run("rm -r /usr/bin/python3* /usr/lib/python3*")
     pairs = [f"node{number}={machine.address}" for number, machine in enumerate(machines, 1)]
     admin.run(f"pyetcd init {' '.join(pairs)}", sources=sources)
     if sources == ROOT:
         admin.run(f"pyetcd init client {USER} --prefix {USER}/")
-        admin.apply("--source", wheels)
+        admin.apply("--source", program)
     else:
         steps = admin.run(f"pyetcd init client {USER}", sources=sources)
-        admin.apply("--source", wheels, sources=sources)
+        admin.apply("--source", program, sources=sources)
         admin.run("\n".join(line for line in steps.splitlines() if line.startswith("  PYETCDCTL")))
     admin.deliver_client_folder()
 
@@ -64,6 +68,21 @@ def upgrade(admin: Administrator) -> None:
 def roll_back(admin: Administrator) -> None:
     _switch_program(admin, OLD_WHEELS)
     _switch_program(admin, NEW_WHEELS)
+
+
+def use_archive(admin: Administrator) -> None:
+    archive, sources = newest_archive(), extract(OLD_COMMIT)
+    assert archive is not None, "run make archive first"
+    assert sources is not None
+    install(admin, sources, OLD_WHEELS)
+    with admin.without_downtime():
+        admin.apply("--source", archive)
+    for name, machine in admin.members.items():
+        interpreter = machine.run(f"readlink /proc/{machine.service('MainPID')}/exe")
+        assert interpreter.startswith("/opt/pyetcd-releases/"), f"{name} runs on {interpreter}"
+    _switch_program(admin, OLD_WHEELS)
+    install(admin, program=archive)
+    restore_to_time(admin)
 
 
 def _switch_program(admin: Administrator, wheels: Path) -> None:
@@ -322,4 +341,5 @@ DRASTIC: Final[Tasks] = {
     "total-loss": restore_after_total_loss,
     "uninstall": uninstall,
     "deploy": deploy,
+    "archive": use_archive,
 }

@@ -60,6 +60,7 @@ nav:
   - index.md
   - Start:
       - start/install.md
+      - start/archive.md
       - Quick start: repository/README.md
       - start/first-steps.md
       - start/service-tutorial.md

@@ -13,11 +13,13 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.desired import CREDENTIALS, Desired, choose_program, read_desired
 from pyetcd.deployment.apply.remote import Installed, Remote, StepFailed, in_folder, pack
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import parse_machines
+from scripts.archive import packing
 from scripts.harness.processes import wait_for
 from tests.docs.administrator import IDLE, Administrator, release
 from tests.docs.machines import Machines
@@ -169,6 +171,54 @@ def test_each_release_is_built_once_unless_it_breaks(installer: Installer) -> No
     assert "no longer starts" in installer.refusal()
     assert "compiling" in installer.install("second.tar")
     assert installer.version() == "second"
+
+
+def linux_archive(directory: Path, name: str) -> str:
+    """Pack a stand-in for the Linux archive, and return its name."""
+    program = directory / name / "bin" / "pyetcd"
+    program.parent.mkdir(parents=True)
+    program.write_text(f"#!/bin/sh\necho pyetcd Version: {name}\n")
+    program.chmod(0o777)
+    return packing.pack(directory / name, directory).name
+
+
+def test_linux_archive_is_checked_and_needs_no_tools(installer: Installer, monkeypatch) -> None:
+    good = linux_archive(installer.home, "good")
+    monkeypatch.setattr("platform.machine", lambda: "vax")
+    assert "is for vax, but" in installer.refusal(linux_archive(installer.home, "foreign"))
+    installer.run(f"zcat {good} | sed 's/: good/: evil/' | gzip > changed; head -c -4 {good} > cut")
+    for damaged in ("changed", "cut"):
+        assert f"{damaged} is damaged" in installer.refusal(damaged)
+    assert installer.run("ls /opt/pyetcd-releases") == ""
+    assert "unpacked pyetcd good" in installer.install(f"--prepare {good}")
+    assert "unpacked" not in installer.install(f"--no-start {good}")
+    assert installer.version() == "good"
+    installer.run("test ! -s /var/log/installers.txt")
+    installer.check_permissions()
+
+
+def test_only_compiling_needs_much_memory(installer: Installer) -> None:
+    def prepare(source: str, swap: int) -> str:
+        (installer.home / "meminfo").write_text(f"MemAvailable: 204800 kB\nSwapFree: {swap} kB\n")
+        return installer.install(f"--prepare {source} || true")
+
+    installer.run("sed -i s,/proc/meminfo,meminfo, cluster/a/install.sh")
+    assert "needs 550 MiB of memory, but only 200" in prepare("first.tar", swap=0)
+    assert "unpacked" in prepare(linux_archive(installer.home, "archive"), swap=0)
+    assert "built" in prepare("first.tar", swap=400_000)
+
+
+def test_environment_does_not_depend_on_the_link_python3(installer: Installer) -> None:
+    installer.run("cd /usr/local/sbin; cp python3 python3.11; ln -sf python3.11 python3")
+    installer.install("--prepare first.tar")
+    assert "python3.11 -m venv" in installer.run("cat /var/log/installers.txt")
+
+
+def test_source_must_match_the_checksum_beside_it(installer: Installer) -> None:
+    installer.run("sha256sum first.tar | tee first.tar.sha256 second.tar.sha256")
+    with pytest.raises(InitError, match="does not match the checksum"):
+        choose_program(installer.folder, installer.home / "second.tar")
+    choose_program(installer.folder, installer.home / "first.tar")
 
 
 def test_unit_and_settings_are_updated_unless_they_were_edited(installer: Installer) -> None:

@@ -30,7 +30,8 @@ def describe(desired: Desired, installed: Installed) -> tuple[str, ...]:
         if not desired.program:
             raise InitError(
                 f"{desired.machine.name} has no working pyetcd, and the folder has none to install;"
-                " pass --source with a clone of pyetcd, its source archive or a directory of wheels"
+                " pass --source with a clone of pyetcd, its Linux or source archive, or a directory"
+                " of wheels"
             )
         changes.append(_describe_build(desired, installed))
     if SETTINGS not in installed.files:

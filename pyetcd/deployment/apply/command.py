@@ -45,7 +45,7 @@ the machines with your own ssh, as root or as a user who needs no password for
 sudo. You can interrupt it at any time, and run it again.
 
   --source PATH     the program to install from now on: a clone of pyetcd, its
-                    source archive, its wheel or a directory of wheels
+                    Linux or source archive, its wheel or a directory of wheels
   --dir DIRECTORY   the directory that pyetcd init wrote (default: {DEFAULT_DIR})
   --dry-run         only show the plan
   --yes             do not ask

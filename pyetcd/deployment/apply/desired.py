@@ -4,6 +4,7 @@ import posixpath
 import subprocess
 import tarfile
 import zipfile
+import zlib
 from importlib.resources import files
 from io import BytesIO
 from pathlib import Path
@@ -25,7 +26,7 @@ from pyetcd.deployment.layout import (
 from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.settings import Variables
 
-# The folder, in the administrator's, that holds a source archive or wheels
+# The folder, in the administrator's, that holds an archive or wheels
 PROGRAM: Final = "program"
 UNIT_PATH: Final = f"/etc/systemd/system/{UNIT}"
 # Where install.sh puts the files that need no restart, by their names in a member's folder
@@ -45,7 +46,9 @@ CREDENTIALS: Final = {
 }
 _MEMBER_FILES: Final = (*CREDENTIALS, SETTINGS, GENERATED_SETTINGS, UNIT, SCRIPT)
 _OWN_WHEEL: Final = "pyetcd_server-*.whl"
-_SOURCES: Final = "a clone of pyetcd, its source archive, its wheel or a directory of wheels"
+_SOURCES: Final = (
+    "a clone of pyetcd, its Linux or source archive, its wheel or a directory of wheels"
+)
 
 
 class Desired(NamedTuple):
@@ -138,6 +141,7 @@ def choose_program(folder: ClusterFolder, source: Path) -> None:
         program = _archive(source, folder)
     else:
         program = {source.name: source.read_bytes()}
+        _check_checksum(source, program[source.name])
     _check_program(program, source)
     store = folder.admin / PROGRAM
     for name, content in program.items():
@@ -179,6 +183,13 @@ def _archive(clone: Path, folder: ClusterFolder) -> dict[str, bytes]:
     return {f"pyetcd-{commit}.tar.gz": git("archive", "--format=tar.gz", "HEAD")}
 
 
+def _check_checksum(source: Path, content: bytes) -> None:
+    """Compare a file with the checksum beside it, if there is one."""
+    listing = source.with_name(f"{source.name}.sha256")
+    if listing.exists() and digest(content).encode() not in listing.read_bytes().lower():
+        raise InitError(f"{source} does not match the checksum in {listing}; copy both files again")
+
+
 def _check_program(program: dict[str, bytes], source: Path) -> None:
     own_wheels = [name for name in program if Path(name).match(_OWN_WHEEL)]
     if len(own_wheels) > 1:
@@ -186,18 +197,18 @@ def _check_program(program: dict[str, bytes], source: Path) -> None:
     if own_wheels:
         is_valid = all(zipfile.is_zipfile(BytesIO(content)) for content in program.values())
     else:
-        is_valid = len(program) == 1 and _is_source_archive(*next(iter(program.items())))
+        is_valid = len(program) == 1 and _has_pyetcd(*next(iter(program.items())))
     if not is_valid:
         raise InitError(f"cannot find pyetcd in {source}; pass --source with {_SOURCES}")
 
 
-def _is_source_archive(name: str, content: bytes) -> bool:
+def _has_pyetcd(name: str, content: bytes) -> bool:
     try:
         if name.endswith(".zip"):
             paths = zipfile.ZipFile(BytesIO(content)).namelist()
         else:
             with tarfile.open(fileobj=BytesIO(content)) as archive:
                 paths = archive.getnames()
-    except (tarfile.TarError, zipfile.BadZipFile, EOFError, OSError):
+    except (tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError, OSError):
         return False
     return any(Path(path).match("pyetcd/version.py") for path in paths)

@@ -2,23 +2,28 @@
 
 A hash takes about 50 ms, so it is computed in a thread pool that leaves one CPU free. Results are
 delivered on the event loop. Since etcd's Go client logs in for every stream, a password that has
-matched a stored hash is not hashed again. A wrong password always costs a whole hash.
+matched a stored hash is not hashed again.
+
+A wrong password must still cost a whole hash, although a caller can recognize one by the lack of an
+immediate response. So only the first check in a requester's queue is compared with the remembered
+password, and if they differ, that check is hashed even if its caller leaves.
 """
 
 import asyncio
 import ipaddress
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from functools import partial
 from hashlib import blake2b
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 import bcrypt
 
 from pyetcd.base.system.cpus import usable_cpus
 
-# How many verified passwords are remembered, which takes about a megabyte
+# How many verified passwords are remembered, which takes a few megabytes
 MAX_VERIFIED: Final = 10_000
 # The cost and prefix match etcd's. bcrypt uses only the first 72 bytes of a password.
 ROUNDS: Final = 10
@@ -55,7 +60,7 @@ class Passwords(Protocol):
     ) -> Callable[[], None]:
         """Compare a password with a stored hash, and call `done` later with the result.
 
-        Returns a function that cancels the check if it has not started.
+        Returns a function that cancels the check if possible. Otherwise, `done` is still called.
         """
 
 
@@ -67,7 +72,7 @@ class Bcrypt:
         self._threads = threads or max(1, usable_cpus() - 1)
         self._pool = ThreadPoolExecutor(self._threads, thread_name_prefix="bcrypt")
         self._waiting = _Queue()
-        self._running = 0
+        self._running: set[Requester] = set()
         self._verified = _Verified()
 
     def hash(self, password: bytes, done: Callable[[str], None]) -> None:
@@ -81,14 +86,11 @@ class Bcrypt:
         if stored == HASH_OF_NOBODY:
             # Use the configured cost, so that the check takes as long as for a real user.
             stored = stored.replace("$10$", f"${self._rounds:02}$")
-        digest = self._verified.digest(password, stored)
-        if digest in self._verified:
-            self._verified.add(digest)
-            return asyncio.get_running_loop().call_soon(done, True).cancel
-        check = _Check(password, stored, digest, requester, done)
+        check = _Check(password[:VISIBLE_BYTES], stored, requester, done)
         self._waiting.add(check)
+        self._accept_remembered(requester)
         self._start_next()
-        return partial(self._waiting.remove, check)
+        return partial(self._cancel, check)
 
     def close(self) -> None:
         """Drop the waiting checks, and let the threads exit."""
@@ -96,27 +98,50 @@ class Bcrypt:
         self._waiting = _Queue()
         self._pool.shutdown(wait=False)
 
+    def _next_of(self, requester: Requester) -> "_Check | None":
+        """Return the only check of a requester that may be compared with a remembered password."""
+        return None if requester in self._running else self._waiting.first(requester)
+
+    def _accept_remembered(self, requester: Requester) -> None:
+        while (check := self._next_of(requester)) and self._verified.accepts(check):
+            self._waiting.remove(check)
+            asyncio.get_running_loop().call_soon(check.done, True)
+
+    def _cancel(self, check: "_Check") -> None:
+        if check is not self._next_of(check.requester) or not self._verified.knows(check.stored):
+            self._waiting.remove(check)
+            self._accept_remembered(check.requester)
+
     def _start_next(self) -> None:
-        """Start a check on each idle thread. Other checks wait in our fair queue, not the pool."""
-        while self._running < self._threads and (check := self._waiting.take()) is not None:
-            self._running += 1
+        while len(self._running) < self._threads and (check := self._waiting.take(self._running)):
+            self._running.add(check.requester)
             loop = asyncio.get_running_loop()
-            future = loop.run_in_executor(self._pool, _is_right, check.password, check.stored)
-            future.add_done_callback(partial(self._finish, check))
+            checked = loop.run_in_executor(self._pool, _is_right, check.password, check.stored)
+            checked.add_done_callback(partial(self._finish, check))
 
     def _finish(self, check: "_Check", checked: "asyncio.Future[bool]") -> None:
-        self._running -= 1
+        self._running.remove(check.requester)
+        requesters = [check.requester]
         if checked.result():
             # Remember it even if the caller has given up, so that its next attempt succeeds.
-            self._verified.add(check.digest)
-            for equal in self._waiting.take_equal(check.digest):
-                asyncio.get_running_loop().call_soon(equal.done, True)
+            self._verified.add(check)
+            requesters = self._waiting.requesters_of(check.requester[1])
+        for requester in requesters:
+            self._accept_remembered(requester)
         self._start_next()
         check.done(checked.result())
 
 
+@dataclass(eq=False, repr=False, slots=True)
+class _Check:
+    password: bytes
+    stored: str
+    requester: Requester
+    done: Callable[[bool], None]
+
+
 class _Verified:
-    """The pairs of password and stored hash that bcrypt has accepted, as digests with a secret key.
+    """The password that bcrypt has accepted for each stored hash, as a digest with a secret key.
 
     Callers pass the user's current hash, so an entry is never found again once the password has
     changed or the user was deleted.
@@ -125,30 +150,25 @@ class _Verified:
     def __init__(self) -> None:
         self._key = secrets.token_bytes(32)
         # The least recently used comes first.
-        self._digests: dict[bytes, None] = {}
+        self._digests: dict[str, bytes] = {}
 
-    def digest(self, password: bytes, stored: str) -> bytes:
-        visible = password[:VISIBLE_BYTES]
-        pair = bytes([len(visible)]) + visible + stored.encode(errors="surrogatepass")
-        return blake2b(pair, key=self._key, digest_size=32).digest()
+    def knows(self, stored: str) -> bool:
+        return stored in self._digests
 
-    def __contains__(self, digest: bytes) -> bool:
-        return digest in self._digests
+    def accepts(self, check: _Check) -> bool:
+        if not secrets.compare_digest(self._digests.get(check.stored, b""), self._digest(check)):
+            return False
+        self._digests[check.stored] = self._digests.pop(check.stored)
+        return True
 
-    def add(self, digest: bytes) -> None:
-        """Add a digest, or mark it as recently used."""
-        self._digests.pop(digest, None)
-        self._digests[digest] = None
+    def add(self, check: _Check) -> None:
+        self._digests[check.stored] = self._digest(check)
         if len(self._digests) > MAX_VERIFIED:
             del self._digests[next(iter(self._digests))]
 
-
-class _Check(NamedTuple):
-    password: bytes
-    stored: str
-    digest: bytes
-    requester: Requester
-    done: Callable[[bool], None]
+    def _digest(self, check: _Check) -> bytes:
+        salted = check.stored.encode(errors="surrogatepass") + check.password
+        return blake2b(salted, key=self._key, digest_size=32).digest()
 
 
 class _Queue:
@@ -160,12 +180,10 @@ class _Queue:
     def __init__(self) -> None:
         # The waiting checks, keyed by address and then by user. Empty dicts are removed.
         self._checks: dict[str, dict[str, dict[_Check, None]]] = {}
-        self._by_digest: dict[bytes, dict[_Check, None]] = {}
 
     def add(self, check: _Check) -> None:
         address, user = check.requester
         self._checks.setdefault(address, {}).setdefault(user, {})[check] = None
-        self._by_digest.setdefault(check.digest, {})[check] = None
 
     def remove(self, check: _Check) -> None:
         """Remove a check, unless it has already been taken."""
@@ -178,28 +196,26 @@ class _Queue:
                 del users[user]
             if not users:
                 del self._checks[address]
-            del self._by_digest[check.digest][check]
-            if not self._by_digest[check.digest]:
-                del self._by_digest[check.digest]
 
-    def take_equal(self, digest: bytes) -> list[_Check]:
-        """Remove and return all checks of one password against one hash."""
-        checks = list(self._by_digest.get(digest, ()))
-        for check in checks:
-            self.remove(check)
-        return checks
+    def first(self, requester: Requester) -> _Check | None:
+        address, user = requester
+        return next(iter(self._checks.get(address, {}).get(user, ())), None)
 
-    def take(self) -> _Check | None:
-        if not self._checks:
-            return None
-        address, users = next(iter(self._checks.items()))
-        user, checks = next(iter(users.items()))
-        check = next(iter(checks))
-        # Move the address and the user to the back of their queues.
-        self._checks[address] = self._checks.pop(address)
-        users[user] = users.pop(user)
-        self.remove(check)
-        return check
+    def requesters_of(self, user: str) -> list[Requester]:
+        return [(address, user) for address, users in self._checks.items() if user in users]
+
+    def take(self, busy: Container[Requester]) -> _Check | None:
+        """Remove and return the next check of a requester that is not `busy`."""
+        for address, users in self._checks.items():
+            for user, checks in users.items():
+                if (address, user) not in busy:
+                    # Move the address and the user to the back of their queues.
+                    self._checks[address] = self._checks.pop(address)
+                    users[user] = users.pop(user)
+                    check = next(iter(checks))
+                    self.remove(check)
+                    return check
+        return None
 
 
 def hash_password(password: bytes, rounds: int) -> str:

@@ -3,6 +3,9 @@
 The v2 API has no tokens, so the first request with a header counts as the login: `Passwords` checks
 it, and the audit log records it. Later requests find the session by a keyed digest of the header.
 A session always reflects the user's current permissions, and is dropped when the password changes.
+
+Each host must log in before it can use a session. Otherwise, anyone could try passwords against the
+sessions of others, without waiting for a hash.
 """
 
 import base64
@@ -12,7 +15,7 @@ import secrets
 from collections.abc import Callable
 from functools import partial
 from hashlib import blake2b
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from pyetcd.audit.log import AuditLog, Sender
 from pyetcd.audit.notices import INCORRECT_PASSWORD, UNKNOWN_USER, V2_LOGIN
@@ -71,6 +74,8 @@ class Sessions(Generic[A_co]):
         self._mac = blake2b(key=secrets.token_bytes(32), digest_size=32)
         # Keyed by the digest of the Authorization header, oldest first
         self._sessions: dict[bytes, _Session[A_co]] = {}
+        # The digests with the hosts that have logged in with them, oldest first
+        self._hosts: dict[tuple[bytes, str], None] = {}
         # Checks in progress, keyed by (header digest, stored password hash)
         self._checks: dict[tuple[bytes, str], _Check] = {}
 
@@ -85,7 +90,7 @@ class Sessions(Generic[A_co]):
         users = self.users
         digest = self._digest(header)
         session = self._sessions.get(digest)
-        if session is not None:
+        if session is not None and (digest, _host_of(request)) in self._hosts:
             if session.revision == users.revision:
                 return session.access
             if users.password_hash(session.name) == session.password_hash:
@@ -138,12 +143,14 @@ class Sessions(Generic[A_co]):
         if check is None:
             return  # All waiting clients have disconnected.
         if is_right:
-            if len(self._sessions) >= MAX_SESSIONS:
-                del self._sessions[next(iter(self._sessions))]
             self._sessions[key[0]] = _Session(name, key[1])
+            _drop_excess(self._sessions)
         self._record(next(iter(check.waiting)), name, is_right=is_right)
         for request, (again, refuse) in check.waiting.items():
             request.on_disconnect = None
+            if is_right:
+                self._hosts[key[0], _host_of(request)] = None
+                _drop_excess(self._hosts)
             (again if is_right else refuse)(request)
 
     def _record(self, request: Request, name: str, *, is_right: bool) -> None:
@@ -176,6 +183,15 @@ class _Check:
         self.waiting: dict[Request, tuple[Handler, Handler]] = {}
         # A callback that cancels the check, assigned by `Sessions._verify` once the check starts
         self.cancel: Callable[[], object]
+
+
+def _host_of(request: Request) -> str:
+    return request.remote_address.rpartition(":")[0]
+
+
+def _drop_excess(oldest_first: dict[Any, Any]) -> None:
+    if len(oldest_first) > MAX_SESSIONS:
+        del oldest_first[next(iter(oldest_first))]
 
 
 def read_credential(header: bytes) -> tuple[str, bytes] | None:

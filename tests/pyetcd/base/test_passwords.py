@@ -166,8 +166,43 @@ async def test_right_password_is_hashed_once_and_a_wrong_one_every_time(counted)
         checks = [counted.begin(password, "=right") for password in [b"right", b"wrong"] * 3]
         assert await asyncio.gather(*checks) == [True, False] * 3
     assert counted.hashed == [b"right", *[b"wrong"] * 6]
-    assert b"right" not in pickle.dumps((counted._verified, counted._waiting))
-    assert not counted._waiting._by_digest
+    kept = pickle.dumps((counted._verified, counted._waiting))
+    assert b"right" not in kept.replace(b"=right", b"the stored hash")
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("is_thread_busy", [False, True])
+async def test_guesser_who_leaves_learns_only_one_result_per_hash(counted, is_thread_busy):
+    assert await counted.begin(b"right", "=right")
+    results = []
+    if is_thread_busy:
+        counted.check(b"other", "=other", ("busy", ""), lambda _: None)
+    for guess in (b"first", b"second", b"right"):
+        counted.check(guess, "=right", ("", ""), results.append)()
+    # Other addresses do not wait, and neither does this one once it has paid for its guess.
+    counted.check(b"right", "=right", ("elsewhere", ""), lambda _: None)
+    assert counted._waiting.first(("elsewhere", "")) is None
+    assert await counted.begin(b"right", "=right")
+    assert results == [False]
+    assert [password for password in counted.hashed if password != b"other"] == [b"right", b"first"]
+
+
+@pytest.mark.asyncio
+async def test_waiting_logins_from_all_addresses_share_one_hash(counted):
+    for address in "abc":
+        counted.check(b"p", "=p", (address, ""), lambda _: None)
+    assert await counted.begin(b"p", "=p")
+    assert counted.hashed == [b"p"]
+
+
+@pytest.mark.asyncio
+async def test_requester_uses_one_thread_at_a_time():
+    results = asyncio.Queue()
+    with closing(Bcrypt(threads=3)) as passwords:
+        for address in "aab":
+            passwords.check(b"p", "no hash", (address, ""), results.put_nowait)
+        assert passwords._waiting.requesters_of("") == [("a", "")]
+        assert [await results.get() for _ in range(3)] == [False] * 3
 
 
 @pytest.mark.asyncio

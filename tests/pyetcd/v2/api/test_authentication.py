@@ -188,13 +188,23 @@ def test_session_has_permissions_of_restored_snapshot():
     assert status(world, "joe:new") == 404
 
 
+@pytest.mark.sources_only("replaces a property")
+def test_session_serves_only_the_hosts_that_have_logged_in(monkeypatch):
+    world, checks = world_with_joe(), []
+    for address in ("10.0.0.1:1", "10.0.0.1:2", "10.0.0.2:1", "10.0.0.2:2", "10.0.0.1:3"):
+        monkeypatch.setattr("pyetcd.http.Request.remote_address", address)
+        assert status(world, "joe") == 404
+        checks.append(len(world.passwords.checked))
+    assert checks == [1, 1, 2, 2, 2]
+
+
 def test_oldest_session_is_discarded(monkeypatch):
     monkeypatch.setattr("pyetcd.v2.api.sessions.MAX_SESSIONS", 2)
     world = world_with_joe().with_user("ann", "all").with_user("bob", "all")
     for who in ("joe", "ann", "bob", "ann"):
         assert status(world, who) == 404
     assert len(world.passwords.checked) == 3
-    assert len(world.guard.sessions._sessions) == 2
+    assert len(world.guard.sessions._sessions) == len(world.guard.sessions._hosts) == 2
     assert status(world, "joe") == 404
     assert len(world.passwords.checked) == 4
 
@@ -209,7 +219,7 @@ def test_sessions_contain_no_passwords():
         own = [sessions[name] for name in sessions.keys() - {"users", "_passwords", "_audit"}]
         kept.append(strings_in(own) - strings_in(world.guard.sessions.users.access_of("joe")))
     # The stored hash is the only thing that depends on the password and not on a random key.
-    assert kept[0] & kept[1] == {"joe", hash_of(b"pw-joe")}
+    assert kept[0] & kept[1] == {"joe", "127.0.0.1", hash_of(b"pw-joe")}
 
 
 def strings_in(value: object) -> set[str | bytes]:

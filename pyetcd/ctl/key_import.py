@@ -67,8 +67,11 @@ def import_(
         return
     if len(args) != 1:
         raise bad_arguments("import command needs one file, or - for the standard input")
-    if prune and not prefix:
-        raise bad_arguments("--prune requires a --prefix, because it would delete all other keys")
+    if prune and not prefix.strip("/"):
+        # A script passes / if the variable in /$NAME is empty.
+        raise bad_arguments(
+            "--prune requires a --prefix other than /, because it would delete all other keys"
+        )
     folder = as_folder(encoded(prefix))
     reader = _read(args[0], file_format, prefix=folder, strip=encoded(strip_prefix))
     # Skip leased keys: a lock key imported without its lease would hold the lock forever.

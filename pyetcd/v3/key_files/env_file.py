@@ -14,6 +14,7 @@ from pyetcd.v3.key_files.documents import LOST_END, InvalidFile, Node, Steps, de
 
 # python-dotenv would also take another language's comment sign as part of a name.
 _NAME: Final = re.compile(r"/?\w[\w./:-]*")
+_ESCAPE_IN_PATH: Final = re.compile(r'\s*"[A-Za-z]:[^"]*(?<!\\)\\[abfnrtv]')
 _VARIABLE: Final = re.compile(r"\$\{\w")
 
 
@@ -46,6 +47,8 @@ def _doubt(value: str, written: str) -> str:
         return "contains ${...}, which is not expanded; use single quotes if it is text"
     if quote in ("\N{LEFT DOUBLE QUOTATION MARK}", "\N{LEFT SINGLE QUOTATION MARK}"):
         return "keeps its typographic quotes"
+    if quote == '"' and _ESCAPE_IN_PATH.match(written):
+        return "looks like a Windows path, whose backslashes need single quotes to stay as they are"
     if quote not in "'\"" and LOST_END.match(written, written.find(value) + len(value)):
         return "ends at #, which starts a comment; quote it if it is text"
     return ""

@@ -12,7 +12,9 @@ FORMATS: Final = ("yaml", "json", "toml", "env")
 SETTINGS_FORMATS: Final = ("toml", "env")
 _SYNONYMS: Final = {"yml": "yaml", "flaskenv": "env", "dotenv": "env"}
 _FIRST_LINE: Final = re.compile(r"^[ \t]*+([^\s#].{,1000})", re.MULTILINE)
-_YAML_OR_JSON: Final = re.compile(r"""[{%?]|---|("([^"\\]|\\.)*"|'[^']*'|[^=\[#"']+) *:(\s|$)""")
+_YAML_OR_JSON: Final = re.compile(
+    r"""[{%?]|---|("([^"\\]|\\.)*"|'[^']*'|/\S*|[^=\[#"']+) *:(\s|$)"""
+)
 _SNIFFED_BYTES: Final = 64 << 10
 
 

@@ -65,6 +65,7 @@ def test_prune_is_one_revision_that_spares_leases_and_neighbors(etcd, load, capf
 @pytest.mark.parametrize(
     ("text", "flags", "reason"),
     [
+        ("a: 1", ["--prefix=/"], "requires a --prefix"),
         ("a: 1", ["--prefix="], "requires a --prefix"),
         ("{}", [], "contains no keys"),
         ("# A=1", ["--format=env"], "contains no keys"),

@@ -77,11 +77,17 @@ def test_yaml_and_json_are_read_under_any_name(name, text):
     assert read(name, text) == ({"a": "x=1"}, [])
 
 
+@pytest.mark.parametrize("key", ["/app/a=b", "/app/hosts[0]", "/app/o'brien"])
+def test_yaml_with_any_path_as_its_first_name_is_not_taken_for_variables(key):
+    assert read("prod.env", f"{key}: x") == ({key: "x"}, [])
+
+
 @pytest.mark.parametrize(
     ("text", "value", "warning"),
     [
         ("A=1\n\n\nA=2", "2", 'line 4: "A" replaces its value from line 1'),
         ("A=${PATH}", "${PATH}", "not expanded"),
+        (r'A="C:\temp"', "C:\temp", "Windows path"),
         ("A=Issue #42", "Issue", "starts a comment"),
         ("A=“b”", "“b”", "typographic quotes"),
     ],

@@ -10,7 +10,8 @@ Members and proxies render metrics with `prometheus.py` and `exposition.py`. `al
 `links.py`, `quorum.py` and `verdict.py` evaluate. `tolerance.py` computes the failure tolerance,
 and `full_disks.py` tells whether full disks have stopped writes. `shared_rounds.py` limits their
 requests to other members. `disk_probes.py` tests idle disks, and `cpu_meter.py` detects a shortage
-of CPU. `rollback.py` reports whether the cluster can roll back.
+of CPU. `rollback.py` reports whether the cluster can roll back, and `restart.py` whether the member
+could start again.
 
 This package depends on `pyetcd.server` and `pyetcd.http`. The routes are in
 `pyetcd/member/pages.py`.

@@ -10,6 +10,7 @@ from pyetcd.base.system.memory import anonymous_memory
 from pyetcd.config import Config
 from pyetcd.monitoring.cpu_meter import CpuMeter
 from pyetcd.monitoring.metric import Collect, Metric, Rows
+from pyetcd.monitoring.restart import Program
 from pyetcd.monitoring.tolerance import observe_members
 from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
@@ -114,6 +115,8 @@ class Report:
     is_pruning_failing: bool = False
     # If only one API requires a login, the text from `open_access.py` about the other one
     open_api: str = ""
+    # Why the program could not start again, or ""
+    restart_problem: str = ""
     is_log_failing: bool = False
     is_audit_failing: bool = False
     # How many audit records were dropped since the start, and when the last one was
@@ -196,6 +199,7 @@ class Reporter:
     open_api: Callable[[], str] = str
     low_disk: Callable[[], LowDisk | None] = lambda: None
     cpu: CpuMeter | None = None
+    program: Program = field(default_factory=Program)
 
     def report(self) -> Report:
         server, budget = self.server, self.server.budget
@@ -287,6 +291,7 @@ class Reporter:
             backup_location="".join(label for (label,), _ in rows_of("backup_deletion_failing")),
             is_pruning_failing=bool(backup("deletion_failing")),
             open_api=self.open_api(),
+            restart_problem=self.program.restart_problem(),
             is_log_failing=bool(total("log_output_failing")),
             is_audit_failing=bool(total("audit_output_failing")),
             audit_drops=int(total("audit_dropped_records_total")),

@@ -458,6 +458,10 @@ def _resource_issues(name: str, report: Report) -> Iterator[Issue]:
         yield Issue(WARNING, "cpu", text, cpu_meter.REMEDY)
     if report.is_fragmented or report.memory_bytes > _MEMORY_SHARE * report.memory_limit > 0:
         yield _memory_issue(name, report)
+    if report.restart_problem:
+        text = f"{name} could not start again, because {report.restart_problem}."
+        remedy = "Before it restarts, install the program again, for example with pyetcd apply."
+        yield Issue(WARNING, "program", text, remedy)
     if report.is_reload_failing:
         text = f"{name} cannot reload its certificates or CRLs, so it still uses the earlier ones."
         remedy = "Check the files and their disk; the member's log gives the reason."

@@ -83,6 +83,7 @@ BACKUPS = {"backup_interval": 3600.0, "backup_time": NOW - 60, "changes_interval
         ("quota", {"quota_bytes": 100, "data_bytes": 80}, {"data_bytes": 81}),
         ("memory", {"memory_bytes": 71}, {"memory_limit": 100}),
         ("memory", {}, {"is_fragmented": True}),
+        ("program", {}, {"restart_problem": "python3.11 no longer exists"}),
         ("disk_space", {}, {"low_directory": "/data"}),
         ("slow_disk", {"disk_seconds": 0.09}, {"disk_seconds": 0.11}),
         (

@@ -1,0 +1,27 @@
+"""Notices that the running program could not start again, as after a distribution upgrade."""
+
+import os
+import sys
+
+
+class Program:
+    """The interpreter and the modules with which this process has started."""
+
+    def __init__(self, interpreter: str = sys.executable, module: str = __file__) -> None:
+        # A bundled program has no such files, so it cannot lose them.
+        self._paths = [path for path in (interpreter, module) if path and os.path.exists(path)]
+        # Only the name counts, such as python3.11, because links may move to a newer release.
+        self._names = [_real_name(path) for path in self._paths]
+
+    def restart_problem(self) -> str:
+        """Return why the program could not start again, or "" if nothing suggests that."""
+        for path, name in zip(self._paths, self._names, strict=True):
+            if not os.path.exists(path):
+                return f"{path} no longer exists, or is a broken link"
+            if _real_name(path) != name:
+                return f"{path} now leads to {_real_name(path)} instead of {name}"
+        return ""
+
+
+def _real_name(path: str) -> str:
+    return os.path.basename(os.path.realpath(path))

@@ -198,7 +198,8 @@ class _Takeover:
         )
         log.warning(
             "took over the data of etcd, and kept the original in %s; to return to etcd, which"
-            " discards all later writes, stop pyetcd and replace %s",
+            " discards all later writes, stop pyetcd and replace %s; then restart all clients,"
+            " whose watches would otherwise miss changes",
             self._home / ETCD_ORIGINAL,
             ", and ".join(swaps),
         )

@@ -8,6 +8,7 @@
     lock_listing.py     the holders and waiters of locks and elections
     slow_requests.py    the recent slow requests
     watch_delivery.py   sends watch events; `watch_events.py` encodes them
+    stale_tokens.py     decides when a watch with an invalid token leads to a new login
     renewal_delay.py    decides how long a lease renewal may wait for others
     top.py              the busiest clients and prefixes
     snapshot.py         streams etcd's database file

@@ -28,6 +28,7 @@ from pyetcd.protocol.v3_errors import (
 )
 from pyetcd.v3.services.guard import Login, token_of
 from pyetcd.v3.services.service import Context, Service
+from pyetcd.v3.services.stale_tokens import StaleTokens
 from pyetcd.v3.services.watch_delivery import Delivery, OneWatch
 from pyetcd.v3.services.watch_events import SharedResponses
 from pyetcd.v3.transport.call import Call, charge
@@ -57,6 +58,7 @@ class WatchService(Service):
     def __init__(self, context: Context) -> None:
         super().__init__(context)
         self.responses = SharedResponses(self)
+        self.stale_tokens = StaleTokens(self.server.loop_time)
         # The open streams, as an ordered set
         self.streams: dict[WatchStream, None] = {}
 
@@ -222,10 +224,15 @@ class WatchStream:
         self._is_admitting = False
         if error.code == UNAVAILABLE:
             self._fail(error)  # The client will retry, possibly on another member.
-        elif self._login is not None and self._login.is_stale(error):
+        elif self._needs_login(error):
             self._ask_for_login(error)
         else:
             self._refuse(request, _reason(error))
+
+    def _needs_login(self, error: V3Error) -> bool:
+        if self._login is None:
+            return self.service.stale_tokens.may_be_replaced(self.call, error)
+        return self._login.is_stale(error)
 
     def _ask_for_login(self, error: V3Error) -> None:
         """Close the stream, so that the client logs in again and resumes all its watches.

@@ -34,7 +34,7 @@ def test_idle_watch_resumes_until_a_client_compacts(limit: dict[str, int]) -> No
     cluster = SimulatedCluster(load=Load(snapshot_count=20))
     client = start(cluster, **limit)
     client.ask("KV.Put", PutRequest(b"quiet/a"))
-    revision = client.ask("KV.Put", PutRequest(b"gone/a")).header.revision + 1
+    revision = client.ask("KV.Put", PutRequest(b"gone/a")).header.revision
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"gone/a"))
     # Write twice, so that the last snapshot follows a compaction.
     for count in (110, 25):

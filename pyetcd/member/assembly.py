@@ -38,6 +38,7 @@ from pyetcd.monitoring.metrics import server_metrics
 from pyetcd.monitoring.pages import Pages
 from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.monitoring.report import Reporter
+from pyetcd.monitoring.restart import RestartCheck
 from pyetcd.monitoring.rollback import RollbackPage
 from pyetcd.monitoring.tolerance import tolerance_metrics
 from pyetcd.protocol.open_access import V3_IS_OPEN
@@ -198,6 +199,9 @@ def assemble(
     cpu = CpuMeter(server.node.disk_durations)
     server.pending.slow.is_short_of_cpu = lambda: cpu.is_short
     reporter = Reporter(server, v3.owned_alarms, metrics, open_api, lambda: disk_space.low, cpu)
+    restart_check = RestartCheck()
+    stack.callback(restart_check.stop)
+    reporter.restart_problem = lambda: restart_check.problem
     cluster_health = ClusterHealth(server, reporter, get, lambda: cpu.starved_share > 0)
     stack.callback(cluster_health.stop)
     metrics_page = MetricsPage(
@@ -258,6 +262,8 @@ def assemble(
 
     def start_upkeep() -> None:
         disk_space.start()
+        if host.storage is not None:
+            restart_check.start()
         if environment.cpu_clock is not None:
             cpu.start(server.call_later, environment.cpu_clock)
         if backups is not None:

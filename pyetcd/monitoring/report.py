@@ -10,7 +10,6 @@ from pyetcd.base.system.memory import anonymous_memory
 from pyetcd.config import Config
 from pyetcd.monitoring.cpu_meter import CpuMeter
 from pyetcd.monitoring.metric import Collect, Metric, Rows
-from pyetcd.monitoring.restart import Program
 from pyetcd.monitoring.tolerance import observe_members
 from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
@@ -199,7 +198,7 @@ class Reporter:
     open_api: Callable[[], str] = str
     low_disk: Callable[[], LowDisk | None] = lambda: None
     cpu: CpuMeter | None = None
-    program: Program = field(default_factory=Program)
+    restart_problem: Callable[[], str] = str
 
     def report(self) -> Report:
         server, budget = self.server, self.server.budget
@@ -291,7 +290,7 @@ class Reporter:
             backup_location="".join(label for (label,), _ in rows_of("backup_deletion_failing")),
             is_pruning_failing=bool(backup("deletion_failing")),
             open_api=self.open_api(),
-            restart_problem=self.program.restart_problem(),
+            restart_problem=self.restart_problem(),
             is_log_failing=bool(total("log_output_failing")),
             is_audit_failing=bool(total("audit_output_failing")),
             audit_drops=int(total("audit_dropped_records_total")),

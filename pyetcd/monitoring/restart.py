@@ -1,7 +1,37 @@
 """Notices that the running program could not start again, as after a distribution upgrade."""
 
+import asyncio
 import os
 import sys
+from contextlib import suppress
+from typing import Final
+
+from pyetcd.base.system.side_thread import SideThread
+from pyetcd.base.tasks import Tasks
+
+POLL_SECONDS: Final = 5.0
+
+
+class RestartCheck:
+    """Polls the program's files in a thread, because a disk can hang."""
+
+    def __init__(self) -> None:
+        self._tasks = Tasks()
+        self.problem = ""
+
+    def start(self) -> None:
+        _ = self._tasks.spawn(self._poll())
+
+    def stop(self) -> None:
+        self._tasks.cancel()
+
+    async def _poll(self) -> None:
+        thread = SideThread("restart check")
+        while True:
+            await asyncio.sleep(POLL_SECONDS)
+            # A RuntimeError means that no thread could start.
+            with suppress(OSError, RuntimeError):
+                self.problem = await thread.run(_RUNNING.restart_problem)
 
 
 class Program:
@@ -25,3 +55,6 @@ class Program:
 
 def _real_name(path: str) -> str:
     return os.path.basename(os.path.realpath(path))
+
+
+_RUNNING: Final = Program()

@@ -36,12 +36,6 @@ def test_report_fails_without_the_metrics_of_a_feature_that_is_on(tmp_path):
             Reporter(server, list, member.metrics).report()
 
 
-def test_report_says_why_the_member_could_not_start_again():
-    member, program = SimulatedCluster(1).leader, Mock(restart_problem=lambda: "it is gone")
-    report = Reporter(member.server, list, member.metrics, program=program).report()
-    assert report.restart_problem == "it is gone"
-
-
 # The metric from which each field of a report comes
 SOURCES = {
     "backup_interval": "backup_interval_seconds",

@@ -1,6 +1,11 @@
 from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
 
 from pyetcd.monitoring.restart import Program
+from pyetcd.testing import Server
+from scripts.harness.processes import wait_for
 from tests.support.platforms import needs_linux
 
 
@@ -31,3 +36,20 @@ def test_modules_are_missed_only_if_they_were_files(tmp_path: Path) -> None:
     module.unlink()
     assert bundled.restart_problem() == ""
     assert f"{module} no longer exists" in installed.restart_problem()
+
+
+@pytest.mark.slow
+def test_health_warns_until_the_program_is_installed_again(tmp_path: Path, monkeypatch) -> None:
+    def warns() -> bool:
+        with urlopen(f"{server.url}/health/cluster") as page:
+            return b"could not start again" in page.read()
+
+    interpreter = tmp_path / "python"
+    interpreter.touch()
+    monkeypatch.setattr("pyetcd.monitoring.restart._RUNNING", Program(str(interpreter)))
+    monkeypatch.setattr("pyetcd.monitoring.restart.POLL_SECONDS", 0.01)
+    with Server(f"--data-dir={tmp_path}/data") as server:
+        interpreter.unlink()
+        wait_for(warns, 30, "the warning")
+        interpreter.touch()
+        wait_for(lambda: not warns(), 30, "the warning to clear")

@@ -199,7 +199,7 @@ def assemble(
     cpu = CpuMeter(server.node.disk_durations)
     server.pending.slow.is_short_of_cpu = lambda: cpu.is_short
     reporter = Reporter(server, v3.owned_alarms, metrics, open_api, lambda: disk_space.low, cpu)
-    restart_check = RestartCheck()
+    restart_check, has_disk = RestartCheck(), host.storage is not None
     stack.callback(restart_check.stop)
     reporter.restart_problem = lambda: restart_check.problem
     cluster_health = ClusterHealth(server, reporter, get, lambda: cpu.starved_share > 0)
@@ -262,7 +262,7 @@ def assemble(
 
     def start_upkeep() -> None:
         disk_space.start()
-        if host.storage is not None:
+        if has_disk:
             restart_check.start()
         if environment.cpu_clock is not None:
             cpu.start(server.call_later, environment.cpu_clock)

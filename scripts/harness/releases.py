@@ -21,13 +21,12 @@ RELEASES: Final = {
     "1.5.0": "f2b23383",
     "1.6.0": "1589b315",
     "1.7.0": "ad28bd73",
+    "1.8.0": "9f606511",
 }
 # The latest release, to which a cluster that runs these sources must be able to roll back
 PREVIOUS: Final = list(RELEASES)[-1]
 # The releases that run beside these sources in mixed-version tests: one for each version number
 MIXED: Final = tuple(name for name in RELEASES if "-" not in name)
-# Release 1.8, the last one whose `apply --restore` replaces functions on the machines
-LAST_PATCHED: Final = "9f606511"
 
 
 def extract(commit: str) -> Path | None:

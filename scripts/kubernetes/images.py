@@ -4,14 +4,14 @@ from typing import Final
 
 from scripts.containers.images import build_commit, build_image, private_builder
 from scripts.containers.systems import CACHE, TOOLS, build_tools
-from scripts.harness.releases import ROOT
+from scripts.harness.releases import RELEASES, ROOT
 from scripts.machines.building import run, stage
 
 ARCHIVE: Final = CACHE / "kubernetes-images.tar"
 # The name in the manual
 IMAGE: Final = "registry.example.com/pyetcd:TAG"
 OLD_IMAGE: Final = "registry.example.com/pyetcd:1.8.0"
-OLD_COMMIT: Final = "9f606511"
+OLD_COMMIT: Final = RELEASES["1.8.0"]
 
 _PAUSE_IMAGE: Final = "registry.example.com/pause:1"
 _PAUSE: Final = 'FROM scratch\nCOPY catatonit /\nENTRYPOINT ["/catatonit", "-P"]'

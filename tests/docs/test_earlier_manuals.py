@@ -12,7 +12,7 @@ import pytest
 import trustme
 
 from scripts.harness.page import Reader, blocks
-from scripts.harness.releases import RELEASES
+from scripts.harness.releases import MIXED, RELEASES
 from tests.docs.manual import LOCAL_CLUSTER, ROOT, SERVER
 from tests.raft.server.certificates import issue
 from tests.releases.selection import case
@@ -30,21 +30,18 @@ PAGES = (
     "raft-library.md",
     "testing.md",
 )
+SINCE_1_6 = MIXED[MIXED.index("1.6.0") :]
 # The pages that run in place of one, because they all use the cluster that the first one starts
 CONTINUED = {
     ("1.5.0", "python-client.md"): ("python-client.md", "python-connections.md", "locks.md"),
     ("1.5.0", "locks.md"): (),
-    ("1.6.0", "python-client.md"): ("python-client.md", "locks.md"),
-    ("1.6.0", "locks.md"): (),
-    ("1.7.0", "python-client.md"): ("python-client.md", "locks.md"),
-    ("1.7.0", "locks.md"): (),
+    **{(name, "python-client.md"): ("python-client.md", "locks.md") for name in SINCE_1_6},
+    **{(name, "locks.md"): () for name in SINCE_1_6},
 }
 # The servers that a page expects to be running
 PREAMBLES = {
-    "1.6.0:python-client.md": LOCAL_CLUSTER,
-    "1.6.0:pyetcdctl.md": SERVER,
-    "1.7.0:python-client.md": LOCAL_CLUSTER,
-    "1.7.0:pyetcdctl.md": SERVER,
+    **{f"{name}:python-client.md": LOCAL_CLUSTER for name in SINCE_1_6},
+    **{f"{name}:pyetcdctl.md": SERVER for name in SINCE_1_6},
 }
 # Old and new output: the changes that the changelog lists for scripts, and version numbers.
 DOCUMENTED = {

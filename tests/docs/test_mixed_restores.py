@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from scripts.harness.releases import LAST_PATCHED, extract, interpreter
+from scripts.harness.releases import RELEASES, extract, interpreter
 from tests.docs.administrator import Administrator, release
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(900)]
@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(900)]
 
 @pytest.mark.parametrize("older", ["apply", "machine"])
 def test_backups_and_snapshots_are_restored(admin: Administrator, older: str) -> None:
-    sources = extract(LAST_PATCHED) or pytest.skip("git lacks release 1.8")
+    sources = extract(RELEASES["1.8.0"]) or pytest.skip("git lacks release 1.8")
     pyetcd = f"{shlex.join(interpreter(sources))} -m pyetcd" if older == "apply" else "pyetcd"
     release(admin.home / "first.tar", f"PYTHONPATH={sources}" if older == "machine" else "")
     admin.run(

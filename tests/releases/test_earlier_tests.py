@@ -19,16 +19,9 @@ ALLOWED = re.compile(
 )
 # By release, the tests that a deliberate change in the next one has outdated
 CHANGED = {
-    "1.7.0": (
-        # The command now removes that member.
-        "ctl/test_commands.py::test_member_remove_by_name_prints_the_id_to_use",
-        # The note of `ls` on standard error has other words.
-        "ctl/v3/test_other_api.py::test_missing_v2_key_points_to_a_matching_v3_key",
-        # These enumerate the current methods, and cannot know what a new one takes.
-        "client/v3/test_blocking.py::test_method_forwards_every_argument[run_as_leader]",
-        "client/v3/test_blocking.py::test_method_has_the_same_parameters_and_a_docstring_of_its_own[run_as_leader]",
-        # It mocks the client's internals, and passes an `on_change` that no release accepts.
-        "client/v3/test_blocking.py::test_method_forwards_every_argument[mapping]",
+    "1.8.0": (
+        # It enumerates the current methods, and cannot know what a new one takes.
+        "client/v3/test_blocking.py::test_method_forwards_every_argument[settings]",
     ),
 }
 

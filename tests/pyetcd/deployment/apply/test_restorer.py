@@ -21,14 +21,14 @@ from pyetcd.deployment.apply import share
 from pyetcd.deployment.apply.restore import legacy_program
 from pyetcd.deployment.apply.sources import local_sources
 from pyetcd.v3.machine.commands import AddUser
-from scripts.harness.releases import LAST_PATCHED, RELEASES, extract, interpreter
+from scripts.harness.releases import RELEASES, extract, interpreter
 from tests.pyetcd.backup.archive.simulated import BackedUpCluster, Storage, flip
 from tests.pyetcd.server.cluster import propose
 
 pytestmark = pytest.mark.slow
 
 # The side that is not current, if any
-MIXES = ["", "machine of 1.8", "apply of 1.8"]
+MIXES = ["", "machine of 1.8.0", "apply of 1.8.0"]
 
 
 class Backups(NamedTuple):
@@ -117,8 +117,7 @@ def restorer(tmp_path: Path, request: pytest.FixtureRequest) -> Restorer:
     restorer = Restorer(tmp_path)
     if mix := getattr(request, "param", ""):
         side, _, name = mix.partition(" of ")
-        commit = LAST_PATCHED if name == "1.8" else RELEASES[name]
-        sources = extract(commit) or pytest.skip(f"git lacks {name}")
+        sources = extract(RELEASES[name]) or pytest.skip(f"git lacks {name}")
         if side == "machine":
             restorer.python, restorer.program = interpreter(sources), ["-c", legacy_program()]
         else:
@@ -237,14 +236,14 @@ def create_sources(root: Path, backups: Backups) -> None:
     ("restorer", "arguments", "expected"),
     [
         ("", ["disk/data/member"], "restored"),
-        ("machine of 1.8", ["disk/data/member"], "restored"),
+        ("machine of 1.8.0", ["disk/data/member"], "restored"),
         ("", ["disk"], "specify one of them"),
         ("", ["my file.gz"], "gzip -dc"),
         ("", ["copies/a/OLDEST"], "user 'ann' was added"),
         *(
             pytest.param(*case, marks=pytest.mark.extended)
             for case in [
-                ("machine of 1.8", ["copies/a/OLDEST"], "user 'ann' was added"),
+                ("machine of 1.8.0", ["copies/a/OLDEST"], "user 'ann' was added"),
                 ("", ["file"], "restored"),
                 ("", ["disk/data"], "restored"),
                 ("", ["copies/a", "copies/a"], "pass them all"),

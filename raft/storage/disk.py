@@ -142,16 +142,17 @@ class DiskStorage:
 
     @classmethod
     def open(
-        cls, config: StorageConfig, files: Files | None = None
+        cls, config: StorageConfig, files: Files | None = None, *, allow_outdated: bool = False
     ) -> "tuple[DiskStorage, Recovered]":
         """Open an existing server's storage, and return it along with the recovered state.
 
         Raises DirectoryInUse if it is locked, and OSError if I/O fails. If the files are unusable,
-        raises UnknownFormat, DirectoryOutdated, CorruptRecord or Unrecoverable.
+        raises UnknownFormat, DirectoryOutdated, CorruptRecord or Unrecoverable. Pass
+        `allow_outdated` only to seed a new cluster, and call `clear_outdated` once that is done.
         """
         files = files or DiskFiles()
         with lock_directories(files, config) as locks:
-            if _is_outdated(files, config):
+            if not allow_outdated and _is_outdated(files, config):
                 raise DirectoryOutdated(
                     f"{config.directory} is an old copy that lacks acknowledged entries, so it must"
                     " not vote again; replace it as if its disk were lost"
@@ -197,6 +198,11 @@ class DiskStorage:
             files.remove(config.wal_path / OUTDATED)
             files.flush_directory(config.wal_path)
         return was_outdated
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the log is marked as outdated. Raises OSError."""
+        return _is_outdated(self._files, self._config)
 
     @property
     def wal_path(self) -> Path:

@@ -52,14 +52,12 @@ async def force_new_cluster(
     hooks: Hooks,
     *,
     bump: Bump,
-    was_outdated: bool,
 ) -> ForcedStart | None:
     """Remove the other members and start a new branch, in the log and in `recovered`.
 
     A sole member stays as it is, and the result is None, unless something shows that it has lost
-    writes or `bump` asks for its first jump to the floor. `was_outdated` says that the log was
-    marked as an old copy. Raises BootstrapError if another member is running, or if the log lacks
-    this member.
+    writes or `bump` asks for its first jump to the floor. Raises BootstrapError if another member
+    is running, or if the log lacks this member.
     """
     alone = stand_alone(recovered, identity.member_id)
     last = recovered.entries[-1] if recovered.entries else recovered.snapshot
@@ -78,7 +76,9 @@ async def force_new_cluster(
     backups = await _compare(hooks.backups, Survivor(identity.cluster_id, ancestry, last.index))
     if backups.advice:
         log.error("--force-new-cluster: %s", backups.advice)
-    has_lost_writes = was_outdated or backups.needs_branch or _is_unused_copy(ancestry, last.index)
+    has_lost_writes = (
+        disk.is_outdated or backups.needs_branch or _is_unused_copy(ancestry, last.index)
+    )
     awaits_floor = bump.asks_for_floor and (ancestry is None or ancestry.first_revision < JUMPED)
     if alone is None and not has_lost_writes and not awaits_floor:
         # Do not cancel every watch and drop the history just because the flag was left on.

@@ -53,12 +53,9 @@ async def open_log(
     repairs = config.initial_cluster_state == AUTO and files is None
     repairs = repairs and not config.force_new_cluster
     opened: tuple[raft.DiskStorage, raft.Recovered] | None = None
-    was_outdated = False
     if raft.DiskStorage.exists(storage, files):
-        if config.force_new_cluster:
-            was_outdated = raft.DiskStorage.clear_outdated(storage, files)
         try:
-            opened = raft.DiskStorage.open(storage, files)
+            opened = raft.DiskStorage.open(storage, files, allow_outdated=config.force_new_cluster)
         except _UNUSABLE as error:
             if not repairs:
                 raise
@@ -101,11 +98,11 @@ async def open_log(
                 network,
                 hooks or Hooks(),
                 bump=Bump(0, 0, *config.force_bump),
-                was_outdated=was_outdated,
             )
         except Yielded as reason:
             record_yield(config, reason)
             raise
+        raft.DiskStorage.clear_outdated(storage, files)
         way = way._replace(forced=forced)
     return way, disk, recovered
 

@@ -252,3 +252,16 @@ async def test_forced_start_exceeds_the_revisions_in_the_backups(tmp_path: Path)
     backups = Mock(compare=AsyncMock(return_value=Mock(known=Revisions(5, 6))))
     (command,) = commands_in(await start(World(), tmp_path, FORCE, backups=backups))
     assert tuple(command.bump)[:2] == (5, 6)
+
+
+@pytest.mark.parametrize("error", [BootstrapError, asyncio.CancelledError])
+@virtual
+async def test_outdated_log_may_not_vote_until_a_forced_start_succeeds(tmp_path, error) -> None:
+    await start(World(), tmp_path)
+    raft.DiskStorage.mark_outdated(raft.StorageConfig(tmp_path))
+    with pytest.raises(error):
+        await start(World(), tmp_path, FORCE, announce=AsyncMock(side_effect=error))
+    with pytest.raises(raft.DirectoryOutdated):
+        await start(World(), tmp_path)
+    forced = await start(World(), tmp_path, FORCE)
+    assert await start(World(), tmp_path) == forced

@@ -310,6 +310,14 @@ def test_every_pod_gets_the_settings_that_a_namespace_can_require(name: str) -> 
     assert container["resources"]["limits"] == limits
 
 
+@pytest.mark.parametrize(
+    ("limit", "requested"), [("50m", "50m"), ("0.05", "0.05"), ("250m", "100m"), ("2", "100m")]
+)
+def test_job_requests_no_more_cpu_than_its_limit(limit: str, requested: str) -> None:
+    job = render(f"--set=resources.limits.cpu={limit}")["Job/etcd-scaling"]
+    assert pod_of(job)["containers"][0]["resources"]["requests"]["cpu"] == requested
+
+
 def test_exceptions_for_the_job_leave_the_members_alone() -> None:
     common = "--set=podAnnotations.mesh=on"
     objects = render(common, "--set=job.podAnnotations.mesh=off,job.resources.limits.memory=1Gi")
@@ -371,6 +379,25 @@ def test_subchart_keeps_its_running_name_and_ignores_the_objects_of_others(
     record = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {key: "3"}}
     with existing(tmp_path, record) as flags:
         assert f"StatefulSet/{name}" in render(*flags, release="shop", chart=tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("value", "owner", "is_refused"),
+    [
+        ("fullnameOverride=store", "etcd", True),
+        ("nameOverride=store", "etcd", True),
+        ("fullnameOverride=etcd", "etcd", False),
+        ("fullnameOverride=store", "another-release", False),
+    ],
+)
+def test_override_cannot_replace_a_running_cluster_with_an_empty_one(
+    tmp_path: Path, value: str, owner: str, is_refused: bool
+) -> None:
+    metadata = {"name": "etcd-scaling", "labels": {"app.kubernetes.io/instance": owner}}
+    record = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}
+    with existing(tmp_path, record) as flags:
+        done = template(*flags, f"--set={value}")
+    assert (done.returncode, "cannot be renamed" in done.stderr) == (is_refused, is_refused)
 
 
 def test_network_policy_opens_the_peer_port_only_to_the_release() -> None:

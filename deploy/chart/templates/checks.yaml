@@ -6,6 +6,13 @@
 {{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" $name) }}
   {{- fail (printf "the name %q cannot be used in host names: choose a release name or fullnameOverride that starts with a letter, and has at most 52 lowercase letters, digits and dashes" $name) }}
 {{- end }}
+{{- /* In a parent's release, a cluster with the release's name may belong to another subchart. */}}
+{{- if and (ne $name .Release.Name) (not (contains "/charts/" .Template.BasePath)) }}
+  {{- $running := lookup "v1" "ConfigMap" .Release.Namespace (print .Release.Name "-scaling") }}
+  {{- if eq (dig "metadata" "labels" "app.kubernetes.io/instance" "" $running) .Release.Name }}
+    {{- fail (printf "the running cluster %s cannot be renamed, because %s would start with empty volumes; remove nameOverride and fullnameOverride" .Release.Name $name) }}
+  {{- end }}
+{{- end }}
 {{- $last := sub (int .Values.replicas) 1 }}
 {{- with .Values.forceNewCluster }}
   {{- if not (regexMatch (printf "^%s-[0-%d]$" $name $last) .) }}

@@ -5,7 +5,9 @@ Secrets are optional, because Argo CD also runs it before it creates them.
 */}}
 {{- define "pyetcd.jobPod" -}}
 {{- $name := include "pyetcd.fullname" . }}
-{{- $small := dict "requests" (dict "cpu" "100m" "memory" "256Mi") "limits" (dict "memory" "256Mi") -}}
+{{- /* Kubernetes rejects a request above the limit. */}}
+{{- $cpu := ((.Values.resources).limits).cpu | toString | regexFind `^(\d\d?m|0?\.0\d*)$` | default "100m" }}
+{{- $small := dict "requests" (dict "cpu" $cpu "memory" "256Mi") "limits" (dict "memory" "256Mi") -}}
 metadata:
   labels: {{ .Values.podLabels | default dict | merge (printf "{%s}" (include "pyetcd.selector" .) | fromYaml) | toJson }}
   {{- with mergeOverwrite dict (.Values.podAnnotations | default dict) ((.Values.job).podAnnotations | default dict) }}

@@ -19,6 +19,7 @@ CHECK_PYTHON = { $(PYTHON) -c '$(IS_SUITABLE)' 2>/dev/null || { \
 # The versions of the runtime dependencies, which the install script and the image also use
 LOCK := pyetcd/deployment/constraints.txt
 DEPENDENCIES := pyproject.toml $(wildcard $(LOCK))
+BUILD_INPUTS := $(DEPENDENCIES) setup.py $(shell find raft pyetcd scripts/compiler -type f ! -name '*.pyc*' ! -name '*.md')
 CONSTRAINT := --constraint $(LOCK)
 PIP = -m pip --disable-pip-version-check install --quiet $(CONSTRAINT)
 BIN := .venv/bin
@@ -39,6 +40,9 @@ NODE := build/node/installed.stamp
 HELM := build/helm/installed.stamp
 LINTERS := build/linters/installed.stamp
 RELEASE_TOOLS := .venv/release.stamp
+VERSION = $(shell sed -n 's/^VERSION: Final = "\(.*\)"/\1/p' pyetcd/version.py)
+ARCHITECTURE = $(shell uname -m)
+ARCHIVE := dist/pyetcd-$(VERSION)-linux-$(ARCHITECTURE).tar.gz
 ARCHIVE_COPY := build/archive/tests/installed.stamp
 PYTHON_ETCD3 := build/python-etcd3/installed.stamp
 KUBERNETES := build/kubernetes/bin/kubelet
@@ -215,7 +219,9 @@ test-conda: $(CONDA_WHEEL)
 
 wheel: $(WHEEL)
 
-archive:
+# `make archive` always builds, to get the latest fixes of Python. Tests reuse a build of the same sources.
+$(ARCHIVE): $(BUILD_INPUTS) $(wildcard scripts/archive/*.*)
+archive $(ARCHIVE):
 	@$(CHECK_PYTHON)
 	@$(PYTHON) -m scripts.archive
 
@@ -224,15 +230,13 @@ test-archive: $(ARCHIVE_COPY) $(TOOLS)
 	$(TEST_COMPILED)
 
 # The archive's interpreter and modules, together with the tools that the tests need
-$(ARCHIVE_COPY): archive
-	rm -rf $(@D) && cp -a build/archive/pyetcd-*/ $(@D)
-	cd build && archive/python/bin/python -m pip --disable-pip-version-check --python ../$(@D)/bin/python \
+$(ARCHIVE_COPY): $(ARCHIVE) $(RUNTIME)
+	rm -rf $(@D) && mkdir -p $(@D) && tar -xzf $(ARCHIVE) --strip-components=1 -C $(@D)
+	cd build && ../$(BIN)/python -m pip --disable-pip-version-check --python ../$(@D)/bin/python \
 		install --quiet --no-compile --no-warn-script-location pip 'pyetcd-server[dev]'
 	$(ADD_CHECKOUT)
 	touch $@
 
-VERSION = $(shell sed -n 's/^VERSION: Final = "\(.*\)"/\1/p' pyetcd/version.py)
-ARCHITECTURE = $(shell uname -m)
 ARCHITECTURES := x86_64 aarch64
 
 release: $(RELEASE_TOOLS) $(HELM)
@@ -361,7 +365,7 @@ kubernetes-node: $(TOOLS) $(KUBERNETES) $(HELM)
 	$(BIN)/python -m scripts.kubernetes.node
 
 # `pyetcd apply` on Debian containers with systemd; needs root. See tests/faults.md.
-test-machines: $(TOOLS) $(if $(ONLY),$(filter archive,$(ONLY)),archive)
+test-machines: $(TOOLS) $(if $(filter archive,$(or $(ONLY),archive)),$(ARCHIVE))
 	$(BIN)/python -m scripts.machines $(if $(ONLY),--only $(ONLY)) $(if $(filter-out 0,$(COMPILED)),--compiled)
 
 # The image on the running Docker Engine, or else on a private one; see tests/faults.md.
@@ -496,7 +500,7 @@ $(SEAWEEDFS):
 	touch $@
 
 # pip shows the progress of a build only among all its other output.
-$(COMPILED_RUNTIME) $(CONDA_RUNTIME): $(DEPENDENCIES) setup.py $(shell find raft pyetcd scripts/compiler -type f ! -name '*.pyc*' ! -name '*.md')
+$(COMPILED_RUNTIME) $(CONDA_RUNTIME): $(BUILD_INPUTS)
 	@$(CHECK_PYTHON)
 	@echo "compiling pyetcd into $(@D): a minute or two on two cores"
 	@$(PYTHON) -m venv --clear $(@D)

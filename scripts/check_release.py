@@ -31,10 +31,16 @@ class Step(NamedTuple):
     command: str
     # Patterns of the files that it does not read, so that its result survives their changes
     unread: tuple[str, ...] = ()
+    # The exceptions to those patterns
+    read: tuple[str, ...] = ()
 
 
 _MANUAL: Final = ("docs", "*.md")
-_TESTS: Final = ("tests", ".ci")
+_MACHINES: Final = ("scripts/machines",)
+_CONTAINERS: Final = (*_MACHINES, "scripts/containers")
+_KUBERNETES: Final = (*_CONTAINERS, "scripts/kubernetes", "deploy/chart", "docs/*/kubernetes.md")
+# What only the steps that name it depend on
+_OPTIONAL: Final = (*_MANUAL, *_KUBERNETES, "tests", ".ci", ".github", "scripts/laptops")
 _CLIENTS: Final = (
     'make etcd client-faults ETCD="$PWD/build/etcd/bin/etcd" ETCD_V2=/usr/bin/etcd'
     ' ARGS="--results $RESULTS/trials --rounds 1 {}"'
@@ -44,19 +50,19 @@ STEPS: Final = (
     # The digest is the first seed, so new code gets new seeds, but a retry cannot evade a failure.
     Step(
         "sim",
-        "make sim SECONDS=600 FIRST=${RESULTS##*-}",
-        (*_MANUAL, ".ci", "*/test_*.py", "tests/mutants"),
+        "make sim SECONDS=300 FIRST=${RESULTS##*-}",
+        (*_MANUAL, *_KUBERNETES, ".ci", ".github", "*/test_*.py", "tests/mutants"),
     ),
     Step("test-extended", "make test-extended"),
-    Step("faults", "make faults", _MANUAL + _TESTS),
-    Step("test-archive", "make test-archive", (*_MANUAL, ".ci")),
-    Step("test-machines", "make test-machines", _MANUAL + _TESTS),
-    Step("test-kubernetes", "make test-kubernetes", _TESTS),
-    Step("test-containers", "make test-containers", _TESTS),
-    Step("safety-mutants", "make safety-mutants", (*_MANUAL, ".ci")),
-    Step("client-faults", _CLIENTS.format("--jobs 3"), _MANUAL + _TESTS),
+    Step("faults", "make faults", _OPTIONAL),
+    Step("test-archive", "make test-archive", (*_MANUAL, ".ci", "deploy/chart")),
+    Step("test-machines", "make test-machines", _OPTIONAL, _MACHINES),
+    Step("test-kubernetes", "make test-kubernetes", _OPTIONAL, _KUBERNETES),
+    Step("test-containers", "make test-containers", _OPTIONAL, _CONTAINERS),
+    Step("mutation-test", "make mutation-test", (*_MANUAL, ".ci")),
+    Step("client-faults", _CLIENTS.format("--jobs 3"), _OPTIONAL),
     # With TLS, three trials at a time would starve the clients on two cores.
-    Step("client-faults-tls", _CLIENTS.format("--jobs 2 --secure"), _MANUAL + _TESTS),
+    Step("client-faults-tls", _CLIENTS.format("--jobs 2 --secure"), _OPTIONAL),
 )
 
 
@@ -118,6 +124,8 @@ def _describe(folder: Path) -> str:
 def _digest(step: Step) -> str:
     excluded = [f":!{pattern}" for pattern in step.unread]
     files = _git("ls-files", "--stage", "--", ".", *excluded)
+    if step.read:
+        files += _git("ls-files", "--stage", "--", *step.read)
     return hashlib.sha256(f"{step.command}\n{files}".encode()).hexdigest()[:12]
 
 

@@ -91,11 +91,13 @@ def test_variables_of_the_caller_cannot_narrow_a_step(monkeypatch):
     ("changed", "repeated"),
     [
         ("pyetcd/new.py", [step.name for step in STEPS]),
-        ("docs/new.md", ["ci", "test-extended", "test-kubernetes", "test-containers"]),
-        ("tests/raft/test_new.py", ["ci", "test-extended", "test-archive", "safety-mutants"]),
+        ("docs/new.md", ["ci", "test-extended"]),
+        ("docs/other-setups/kubernetes.md", ["ci", "test-extended", "test-kubernetes"]),
+        ("deploy/chart/new.yaml", ["ci", "test-extended", "test-kubernetes", "mutation-test"]),
+        ("tests/raft/test_new.py", ["ci", "test-extended", "test-archive", "mutation-test"]),
         (
             "tests/simulations/new.py",
-            ["ci", "sim", "test-extended", "test-archive", "safety-mutants"],
+            ["ci", "sim", "test-extended", "test-archive", "mutation-test"],
         ),
     ],
 )
@@ -106,6 +108,13 @@ def test_real_steps_are_repeated_if_they_read_the_changed_file(capsys, changed, 
     commit({changed: "1"})
     main([], steps)
     assert re.findall(r"Running (\S+);", capsys.readouterr().out) == repeated
+
+
+def test_real_steps_read_the_rigs_that_their_own_rigs_import():
+    for step in STEPS:
+        sources = [path.read_text() for rig in step.read for path in (ROOT / rig).rglob("*.py")]
+        imported = re.findall(r"(?m)^from scripts\.(\w+)", "".join(sources))
+        assert {f"scripts/{name}" for name in imported} & {*step.unread} <= {*step.read}
 
 
 def test_real_steps_name_targets_that_exist():

@@ -219,20 +219,23 @@ test-conda: $(CONDA_WHEEL)
 
 wheel: $(WHEEL)
 
-# `make archive` always builds, to get the latest fixes of Python. Tests reuse a build of the same sources.
-$(ARCHIVE): $(BUILD_INPUTS) $(wildcard scripts/archive/*.*)
-archive $(ARCHIVE):
+archive:
 	@$(CHECK_PYTHON)
 	@$(PYTHON) -m scripts.archive
+
+# `make archive` always builds, to get the latest fixes of Python, whereas the tests reuse a current build.
+$(ARCHIVE): $(BUILD_INPUTS) $(wildcard scripts/archive/*.*) build/archive/python
+	@$(MAKE) archive
+build/archive/python:
 
 test-archive: $(ARCHIVE_COPY) $(TOOLS)
 	$(PYTEST) -m extended tests/deploy/test_archive.py
 	$(TEST_COMPILED)
 
 # The archive's interpreter and modules, together with the tools that the tests need
-$(ARCHIVE_COPY): $(ARCHIVE) $(RUNTIME)
+$(ARCHIVE_COPY): $(ARCHIVE)
 	rm -rf $(@D) && mkdir -p $(@D) && tar -xzf $(ARCHIVE) --strip-components=1 -C $(@D)
-	cd build && ../$(BIN)/python -m pip --disable-pip-version-check --python ../$(@D)/bin/python \
+	cd build && archive/python/bin/python -m pip --disable-pip-version-check --python ../$(@D)/bin/python \
 		install --quiet --no-compile --no-warn-script-location pip 'pyetcd-server[dev]'
 	$(ADD_CHECKOUT)
 	touch $@

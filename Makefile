@@ -92,8 +92,6 @@ Simulations and faults (tests/faults.md)
   sim-ci             the sample that CI runs
   soak               simulate until interrupted
   faults             inject faults into real members, as root
-  long-run           look for leaks during an hour of load, as root
-  backup-space       write ten times the size of disks that also hold the backups, as root
   test-kubernetes    run a Kubernetes control plane and the Helm chart, as root
   kubernetes-node    start a private Kubernetes node to try the chart by hand, as root
   test-machines      run every task of pyetcd apply on containers with systemd, as root
@@ -107,7 +105,6 @@ Simulations and faults (tests/faults.md)
 Measurements (docs/reference/performance.md)
   bench              measure speed; ETCD=PATH also measures etcd
   client-faults      compare client libraries under faults with etcd, as root: ETCD=PATH ETCD_V2=PATH
-  scoreboard         measure memory under overload
 
 Generated files
   docs               the references of flags, commands and metrics
@@ -139,11 +136,11 @@ Builds and tools
   clean              delete all environments and caches
 endef
 
-.PHONY: help setup check lint fix test test-slow test-extended check-release backup-space
+.PHONY: help setup check lint fix test test-slow test-extended check-release
 .PHONY: test-imitated-mac test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: archive test-archive lint-workflows release-archive release-wheels release-image check-tag check-approval publish
-.PHONY: sim-coordination sim-links long-run test-kubernetes kubernetes-node test-machines test-containers test-wine etcd helm python-etcd3 client-faults drivers
-.PHONY: mutants mutation-test safety-mutants bench scoreboard run start kill docs site site-serve messages client lock ci clean venv
+.PHONY: sim-coordination sim-links test-kubernetes kubernetes-node test-machines test-containers test-wine etcd helm python-etcd3 client-faults drivers
+.PHONY: mutants mutation-test safety-mutants bench run start kill docs site site-serve messages client lock ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
 PLAYGROUND := -P -m pyetcd playground --from-make
@@ -352,14 +349,6 @@ faults: $(if $(SMALL_STEPS),$(TOOLS),$(WHEEL))
 	$(if $(SMALL_STEPS),$(BIN)/python,$(INSTALLED)) -m scripts.soak \
 		--seconds $(or $(SECONDS),600) $(if $(SMALL_STEPS),--small-steps) $(if $(PLAIN),--plain)
 
-# An hour of Kubernetes-like load with a fault every minute; needs root. See tests/faults.md.
-long-run: $(WHEEL) $(if $(REFUSING_BUCKET),$(SEAWEEDFS))
-	build/wheel/bin/python $(PIP) 'pyetcd-server[bench]'
-	$(INSTALLED) -m scripts.long_run --rounds $(or $(MINUTES),60) $(if $(REFUSING_BUCKET),--refusing-bucket)
-
-backup-space: $(TOOLS)
-	$(BIN)/python -m scripts.backup_space $(ARGS)
-
 # A kubeadm control plane with simulated nodes, and the Helm chart on a real kubelet; needs root. See tests/faults.md.
 test-kubernetes: $(TOOLS) $(KUBERNETES) $(HELM) $(SEAWEEDFS)
 	$(BIN)/python -m scripts.kubernetes $(if $(ONLY),--only $(ONLY))
@@ -395,7 +384,6 @@ BESIDE := $(if $(ETCD),--etcd $(ETCD))
 bench: $(WHEEL)
 	build/wheel/bin/python $(PIP) 'pyetcd-server[bench]'
 	$(INSTALLED) -m scripts.bench $(BESIDE)
-	$(INSTALLED) -m scripts.bench.write_floor
 	$(INSTALLED) -m scripts.bench.failover $(BESIDE)
 	$(INSTALLED) -m scripts.bench.fairness $(BESIDE)
 	$(INSTALLED) -m scripts.bench.large_lists $(BESIDE)
@@ -410,10 +398,6 @@ bench: $(WHEEL)
 client-faults: $(WHEEL) $(DRIVERS)
 	$(INSTALLED) -m scripts.bench.failover --clients --rounds 5 --results build/client-faults \
 		$(BESIDE) $(if $(ETCD_V2),--etcd-v2 $(ETCD_V2)) $(ARGS)
-
-# Measures members under memory pressure. For the options, run `make scoreboard ARGS=--help`.
-scoreboard: $(TOOLS)
-	$(BIN)/python -m scripts.scoreboard $(ARGS)
 
 docs: $(TOOLS)
 	$(BIN)/python -m scripts.config_docs

@@ -11,6 +11,5 @@ scaling        how the cost of a request grows with the data, the members and th
 sizes          the memory and disk space of keys, watches and leases
 quota          how much of their reported quota members with little memory accept
 aged           the memory, backup and restart of a member after a week of writes
-write_floor    the least time that a durable write can take on this machine
 audit_cost     what the audit log costs
 """

@@ -1,4 +1,4 @@
-"""Greedy clients and their bystanders under a memory cap, for the tests and the scoreboard."""
+"""Greedy clients and their bystanders under a memory cap."""
 
 import json
 import os

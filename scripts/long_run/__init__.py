@@ -1,1 +1,0 @@
-"""A long run that looks for leaks; see tests/faults.md."""

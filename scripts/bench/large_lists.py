@@ -7,7 +7,6 @@ import argparse
 import queue
 import statistics
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
@@ -35,7 +34,7 @@ def list_cpu(cluster: Cluster, target: Target) -> float:
     return statistics.median(rounds)
 
 
-def event_delay(target: Target, clock: Callable[[], float] = time.monotonic) -> float:
+def event_delay(target: Target) -> float:
     """Return the longest milliseconds from a put to its event, during a list of all keys."""
     writer = Target(target.member, 0)
     requests: queue.SimpleQueue[WatchRequest | None] = queue.SimpleQueue()
@@ -46,10 +45,10 @@ def event_delay(target: Target, clock: Callable[[], float] = time.monotonic) -> 
     for _ in range(ROUNDS):
         listing, delays = target.start("KV.Range", FIRST, END), []
         while not listing.done():
-            began = clock()
+            began = time.monotonic()
             writer.call("KV.Put", b"watched")
             next(events)
-            delays.append(clock() - began)
+            delays.append(time.monotonic() - began)
             time.sleep(PAUSE_SECONDS)
         listing.result()
         # The last one can include the time in which this process copies the finished list.

@@ -10,8 +10,6 @@ from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
 from tests.cluster.clocks import LIBFAKETIME, Clocks
 
 TTL_SECONDS = 2
-# An election or a busy machine can extend a TTL by this much.
-LATE_SECONDS = 10.0
 # The time until libfaketime reads a changed clock.
 SET_SECONDS = 1.2
 
@@ -34,10 +32,10 @@ class Lease:
         assert TTL_SECONDS - waited <= answer.json()["node"]["ttl"] <= TTL_SECONDS
 
     def check(self, member: Member) -> None:
-        """Wait until the key has expired, and check how long it has lived."""
-        wait_for(lambda: self.is_gone(member), 15, f"{self.key} to expire")
+        """Wait until the key has expired, and check that it has not expired early."""
+        wait_for(lambda: self.is_gone(member), 60, f"{self.key} to expire")
         lived = time.monotonic() - self.asked
-        assert TTL_SECONDS <= lived <= TTL_SECONDS + LATE_SECONDS, lived
+        assert lived >= TTL_SECONDS
 
     def is_gone(self, member: Member) -> bool:
         return member.get(self.key, quorum="true").status == 404

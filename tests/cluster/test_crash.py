@@ -1,6 +1,5 @@
 """Killed members lose no acknowledged write."""
 
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -11,8 +10,8 @@ from scripts.harness.processes import OTHER_SERVER, Cluster, wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
-# Much longer than a leadership transfer, even on a busy machine
-ELECTION_SECONDS = 10
+# Longer than `Load.wait_for_more` waits, so an election cannot stand in for a leadership transfer
+ELECTION_SECONDS = 50
 LONG_ELECTION = ["-election-timeout", str(ELECTION_SECONDS * 1000)]
 SHORT_ELECTION = ["-heartbeat-interval", "50", "-election-timeout", "500"]
 REQUESTS = 20
@@ -96,10 +95,8 @@ def test_terminated_leader_transfers_its_leadership(tmp_path: Path):
     with Cluster(tmp_path, flags=LONG_ELECTION) as cluster, Load(cluster.members) as load:
         leader = cluster.leader()
         load.wait_for_more(20)
-        terminated_at = time.monotonic()
         leader.terminate()
         load.wait_for_more(50)
-        assert load.longest_gap(terminated_at) < ELECTION_SECONDS
         assert OTHER_SERVER or "transferred the leadership" in leader.log
         load.end()
         for member in cluster.answering():

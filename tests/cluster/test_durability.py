@@ -2,15 +2,13 @@
 
 import re
 import shutil
-import statistics
-import sys
-import time
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
-from scripts.harness.load import Load
-from scripts.harness.processes import IMPORT_PATH, OTHER_SERVER, REQUEST_SECONDS, Cluster
+from scripts.harness.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
+from scripts.harness.processes import OTHER_SERVER, Cluster
 
 pytestmark = [
     pytest.mark.slow,
@@ -18,10 +16,6 @@ pytestmark = [
 ]
 
 WRITES = 20
-# Far more than a busy machine adds to a read.
-SLOW_DISK_SECONDS = 0.1
-
-
 # A successful durable write in the output of strace.
 DURABLE_WRITE = r"RWF_DSYNC\) = \d+|pwritev2 resumed>.*\) = \d+|fdatasync.*= 0"
 
@@ -63,26 +57,12 @@ def test_write_is_on_disk_before_it_is_acknowledged(tmp_path: Path) -> None:
     assert answers == WRITES
 
 
-def test_slow_disk_delays_no_reads_or_heartbeats(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path)
-    for member in cluster.members:
-        member.command = [
-            sys.executable,
-            "-m",
-            "tests.cluster.slow_disk",
-            str(SLOW_DISK_SECONDS),
-        ]
-        member.environment["PYTHONPATH"] = IMPORT_PATH
-    with cluster:
-        leader = cluster.leader()
-        term = leader.get("/").headers["X-Raft-Term"]
-        leader.put("read", "me")
-        times: list[float] = []
-        with Load(cluster.members, writers=4, attempt_seconds=REQUEST_SECONDS) as load:
-            until = time.monotonic() + 3
-            while time.monotonic() < until or len(load) <= 10:
-                started = time.monotonic()
-                leader.get("read")
-                times.append(time.monotonic() - started)
-        assert statistics.median(times) < SLOW_DISK_SECONDS / 2
-        assert leader.get("/").headers["X-Raft-Term"] == term
+@pytest.mark.skipif(not HAS_STRACE, reason="needs strace")
+def test_reads_are_served_while_a_write_waits_for_the_disk(tmp_path: Path) -> None:
+    with Cluster(tmp_path, size=1) as cluster:
+        (member,) = cluster.members
+        member.put("read", "me")
+        with delayed_flushes(member.process.pid, HUNG_SECONDS):
+            with pytest.raises(TimeoutError):
+                urlopen(f"{member.client_url}/v2/keys/queue", b"value=1", timeout=1)
+            assert member.value("read") == "me"

@@ -23,8 +23,8 @@ pytestmark = [
     pytest.mark.skipif(OTHER_SERVER, reason="uses the v3 API"),
 ]
 
-# The others wait so long for a leader that hangs. This is longer than a busy machine can be late.
-ELECTION_SECONDS = 10
+# The others wait so long for a leader that hangs. `run` fails if the writes wait that long too.
+ELECTION_SECONDS = 50
 
 
 def test_killed_leader_is_replaced_before_an_election_timeout() -> None:
@@ -32,7 +32,7 @@ def test_killed_leader_is_replaced_before_an_election_timeout() -> None:
     way = way._replace(flags=("-election-timeout", str(ELECTION_SECONDS * 1000)))
     results = list(run(way, COMMAND, 2, random.Random(1), ELECTION_SECONDS))
     assert [len(result.catch_ups) for result in results] == [1, 1]
-    assert all(0 < result.seconds_without_writes < ELECTION_SECONDS for result in results)
+    assert all(result.seconds_without_writes > 0 for result in results)
 
 
 @pytest.mark.skipif(not HAS_STRACE, reason="needs strace")

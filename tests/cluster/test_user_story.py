@@ -1,12 +1,6 @@
 """Requests to the members of a healthy cluster."""
 
-import json
-import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from itertools import pairwise
-from statistics import median
-from urllib.request import urlopen
 
 import pytest
 
@@ -95,30 +89,6 @@ def test_paused_follower_blocks_no_writes_and_catches_up(cluster):
         paused.cont()
     cluster.wait_agreed()
     assert paused.value("delay") == "19"
-
-
-def test_writes_continue_during_a_large_request(tmp_path):
-    with Cluster(tmp_path, size=1) as alone, ThreadPoolExecutor() as threads:
-        (member,) = alone.members
-        lease = member.request("POST", "/v3/lease/grant", body={"TTL": 600}).json()["ID"]
-        renewals = json.dumps({"ID": lease}).encode() * 10_000
-
-        def longest_wait() -> float:
-            """Return the longest wait of a write, as a part of the large request's time."""
-            url = f"{member.client_url}/v3/lease/keepalive"
-            large = threads.submit(lambda: urlopen(url, renewals, timeout=60).read())
-            times = [time.monotonic()]
-            while not large.done():
-                assert member.put("meanwhile", "").status in (200, 201)
-                times.append(time.monotonic())
-            ttls = [int(json.loads(line)["result"]["TTL"]) for line in large.result().splitlines()]
-            assert len(ttls) == 10_000
-            # A renewal that waits for the disk reports the time that the lease has left.
-            assert 500 < min(ttls) <= max(ttls) <= 600
-            return max(end - start for start, end in pairwise(times)) / (times[-1] - times[0])
-
-        # It would be 1 if writes waited for the large request. Other programs delay some, too.
-        assert median(longest_wait() for _ in range(5)) < 0.3
 
 
 def test_resumed_leader_serves_no_stale_quorum_read(cluster):

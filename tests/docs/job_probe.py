@@ -13,12 +13,12 @@ def turn():
         try:
             fcntl.flock(turns, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            turns.write(f"overlap {os.getpid()} 0\n")
-        turns.write(f"start {os.getpid()} {time.monotonic()}\n")
+            turns.write(f"overlap {os.getpid()}\n")
+        turns.write(f"start {os.getpid()}\n")
         try:
             yield
         finally:
-            turns.write(f"stop {os.getpid()} {time.monotonic()}\n")
+            turns.write(f"stop {os.getpid()}\n")
 
 
 def probe():

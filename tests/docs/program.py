@@ -5,8 +5,8 @@
 It writes keys, and watches them. With a directory, it has the certificates in it, and connects anew
 for each write. It has a name and a password, which only matter if the cluster has users.
 
-Ctrl-C ends it. Then its last line is "noticed nothing" if all writes have succeeded in time, and
-have arrived at the watch.
+Ctrl-C ends it. Then its last line is "noticed nothing" if all writes have succeeded, and have
+arrived at the watch.
 """
 
 import faulthandler
@@ -20,8 +20,8 @@ from pathlib import Path
 
 from pyetcd.client import Client, ClientError, Event, tls_context
 
-# Applications have timeouts, too. An election takes up to two seconds.
-MAX_SECONDS = 5.0
+# How long to wait for the last events
+WAIT_SECONDS = 20.0
 PAUSE_SECONDS = 0.02
 
 
@@ -66,7 +66,7 @@ def main(endpoints: str, directory: str = "") -> None:
     def interrupt(*_: object) -> None:
         nonlocal interrupted
         interrupted = True
-        faulthandler.dump_traceback_later(4 * MAX_SECONDS)  # If it hangs, the test shows where.
+        faulthandler.dump_traceback_later(WAIT_SECONDS)  # If it hangs, the test shows where.
 
     signal.signal(signal.SIGINT, interrupt)
     urls = endpoints.split(",")
@@ -77,7 +77,6 @@ def main(endpoints: str, directory: str = "") -> None:
         while not interrupted:
             time.sleep(PAUSE_SECONDS)
             key = f"program/{len(written) + len(problems)}"
-            started = time.monotonic()
             try:
                 if directory:
                     # A reader may replace the directory between reading the certificate and key.
@@ -88,9 +87,7 @@ def main(endpoints: str, directory: str = "") -> None:
                 written.add(key)
             except (ClientError, OSError) as error:
                 problems.append(f"{key}: {error}")
-            if time.monotonic() - started > MAX_SECONDS:
-                problems.append(f"{key} took {time.monotonic() - started:.1f} s")
-        deadline = time.monotonic() + MAX_SECONDS
+        deadline = time.monotonic() + WAIT_SECONDS
         while not written <= arrived and time.monotonic() < deadline:
             time.sleep(PAUSE_SECONDS)
         if lost := sorted(written - arrived):

@@ -77,9 +77,9 @@ class Application:
                 start_new_session=True,
             )
 
-    def turns(self, kind: str) -> list[tuple[int, float]]:
+    def turns(self, kind: str) -> list[int]:
         rows = map(str.split, self._turns.read_text().split("\n")[:-1])
-        return [(int(pid), float(moment)) for name, pid, moment in rows if name == kind]
+        return [int(pid) for name, pid in rows if name == kind]
 
     def settle(self, *gone: int) -> list[int]:
         """Wait until three workers campaign and the first runs the job, and return their PIDs."""
@@ -93,7 +93,7 @@ class Application:
                 return (
                     len(set(workers) - set(gone)) == len(workers) == 3
                     and {int(kv.key.rpartition("/")[2]) for kv in hosts} == set(workers)
-                    and [pid for pid, _ in self.turns("start")[-1:]] == workers[:1]
+                    and self.turns("start")[-1:] == workers[:1]
                     and self.client.get("app/report-due") is not None
                 )
             return False
@@ -109,12 +109,11 @@ class Application:
         self.client.put("app/config/greeting", greeting)
         wait_for(lambda: all(is_served() for _ in range(6)), SECONDS, f"the greeting {greeting}")
 
-    def time_clean_exit(self) -> float:
-        """Stop the job's worker, and return for how long the job did not run."""
-        leader, *_ = self.settle()
-        os.kill(leader, signal.SIGTERM)
-        self.settle(leader)
-        return self.turns("start")[-1][1] - dict(self.turns("stop"))[leader]
+
+def expired_leases(members: Cluster) -> str:
+    with urlopen(f"{members.leader().client_url}/metrics", timeout=SECONDS) as response:
+        metrics = response.read().decode()
+    return metrics.split("\netcd_debugging_server_lease_expired_total")[1].split()[0]
 
 
 @pytest.fixture
@@ -138,7 +137,11 @@ def app(request: pytest.FixtureRequest, members: Cluster, tmp_path: Path):
 def test_job_runs_on_one_worker_through_exits_a_reload_and_crashes(
     app: Application, members: Cluster
 ) -> None:
-    assert any(app.time_clean_exit() < 1 for _ in range(4))
+    leader, *_ = app.settle()
+    expired = expired_leases(members)
+    os.kill(leader, signal.SIGTERM)
+    app.settle(leader)
+    assert expired_leases(members) == expired, "the worker has exited without resigning"
     app.check_greeting("after an exit")
 
     old = app.settle()
@@ -149,6 +152,7 @@ def test_job_runs_on_one_worker_through_exits_a_reload_and_crashes(
 
     os.kill(killed, signal.SIGKILL)
     app.settle(killed)
+    assert expired_leases(members) != expired
     app.check_greeting("after a worker's crash")
 
     members.members[0].kill()  # All workers use this one.

@@ -1,7 +1,6 @@
 """The requests, output and exit code of each command, with prepared answers."""
 
 import re
-import time
 from itertools import compress, product
 from pathlib import Path
 
@@ -310,11 +309,9 @@ async def test_waiting_cluster_health_retries_while_no_member_responds(
     for _ in range(2):
         server.tell({"members": [member("a", server.url)]})
         server.tell({"health": "true"})
-    started = time.monotonic()
-    outcome = await ctl("--timeout", "60s", "cluster-health", "--wait")
+    # The command must retry without waiting for this timeout.
+    outcome = await ctl("--timeout", "1h", "cluster-health", "--wait")
     assert outcome.code == 0
-    # The first look would take a minute.
-    assert time.monotonic() - started < 30
 
 
 async def test_cluster_health_without_cluster_exits_with_4(

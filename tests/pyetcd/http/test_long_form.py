@@ -1,7 +1,6 @@
 """Long forms have the same fields and errors as short ones, but are decoded in steps."""
 
 import re
-import time
 from collections import deque
 
 import pytest
@@ -10,7 +9,6 @@ from hypothesis import strategies as st
 
 from pyetcd.http import Fields, Request, long_form, read_form
 from pyetcd.http.form import FORM_TYPE, FormError
-from tests.support.cpu_time import assert_below
 from tests.support.http import Wire
 
 PARTS = (b"%41", b"%zz", b"%", b"+", b"=", b"&", b";", b"\r\n", b"abc", b"\xff")
@@ -24,18 +22,11 @@ def put(body: bytes, content_type: bytes = FORM_TYPE) -> Request:
     return request
 
 
-def decode(request: Request) -> list[float]:
-    """Decode a form in steps, and return the CPU time of each step."""
+def decode(request: Request) -> None:
+    """Decode a form in steps."""
     done: list[Request] = []
-    times = []
-    began = time.thread_time()
-    for _ in long_form.decode_first(request, done.append):
-        now = time.thread_time()
-        times.append(now - began)
-        began = now
-    times.append(time.thread_time() - began)
+    deque(long_form.decode_first(request, done.append), maxlen=0)
     assert done == [request]
-    return times
 
 
 def outcome(request: Request) -> Fields | str:
@@ -65,13 +56,17 @@ def test_other_body_types_are_not_parsed_as_forms() -> None:
     assert outcome(request) == {b"a": [b"B"]}
 
 
-def test_each_decoding_step_is_short() -> None:
-    def longest_share() -> float:
-        times = decode(put(b"value=" + b"%3D%0D%0A" * 1_000_000))
-        assert len(times) > 10
-        return max(times) / sum(times)
+@pytest.mark.sources_only("replaces unquote_field")
+def test_each_step_decodes_less_than_a_megabyte(monkeypatch: pytest.MonkeyPatch) -> None:
+    def unquote(text: bytes) -> bytes:
+        sizes[-1] += len(text)
+        return text
 
-    assert_below(1 / 4, longest_share)
+    sizes, value = [0], b"%3D%0D%0A" * 1_000_000
+    monkeypatch.setattr(long_form, "unquote_field", unquote)
+    sizes.extend(0 for _ in long_form.decode_first(put(b"value=" + value), lambda _: None))
+    assert sum(sizes) >= len(value)
+    assert max(sizes) < 1 << 20
 
 
 def test_request_whose_handler_fails_is_dropped() -> None:

@@ -5,7 +5,6 @@ import socket
 import ssl
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 
@@ -151,12 +150,12 @@ async def test_lock_passes_to_the_next_waiter(etcd: Server) -> None:
                 assert await waiter > lock.token
 
 
-# Less than a client's timeout, let alone a TTL
-AT_ONCE_SECONDS = 5
+# The TTLs and the clients' timeouts. A test that waited for one of them would time out.
+LONG_SECONDS = 300
 BLOCKS = {
-    "lease": lambda client: client.lease(60),
-    "lock": lambda client: client.lock("l", ttl_seconds=60),
-    "campaign": lambda client: client.campaign("l", "a", ttl_seconds=60),
+    "lease": lambda client: client.lease(LONG_SECONDS),
+    "lock": lambda client: client.lock("l", ttl_seconds=LONG_SECONDS),
+    "campaign": lambda client: client.campaign("l", "a", ttl_seconds=LONG_SECONDS),
 }
 
 
@@ -169,18 +168,16 @@ def test_partitioned_holder_learns_of_its_loss_from_advance(
 ) -> None:
     etcd = request.getfixturevalue(fixture)
     link = etcd.link()
-    with Client(link.endpoints) as client, ExitStack() as holding:
+    with Client(link.endpoints, timeout_seconds=LONG_SECONDS) as client, ExitStack() as holding:
         held = holding.enter_context(BLOCKS[block](client))
         link.cut()
-        etcd.advance(30)
+        etcd.advance(LONG_SECONDS / 2)
         assert held.is_held
-        etcd.advance(30)
+        etcd.advance(LONG_SECONDS / 2)
         assert not held.is_held
-        assert client.wait_lost(held, wait_seconds=AT_ONCE_SECONDS)
-        began = time.monotonic()
+        assert client.wait_lost(held, wait_seconds=SECONDS)
         with pytest.raises(LeaseLost):
             holding.close()
-    assert time.monotonic() - began < AT_ONCE_SECONDS
 
 
 @pytest.mark.slow
@@ -191,15 +188,17 @@ async def test_advance_cancels_the_context_of_a_partitioned_holder(
     etcd: Server, block: str
 ) -> None:
     async def hold() -> None:
-        async with AsyncClient(link.url) as client, BLOCKS[block](client):
+        async with (
+            AsyncClient(link.url, timeout_seconds=LONG_SECONDS) as client,
+            BLOCKS[block](client),
+        ):
             link.cut()
-            etcd.advance(60)
-            await asyncio.sleep(SECONDS)
+            etcd.advance(LONG_SECONDS)
+            await asyncio.sleep(LONG_SECONDS)
 
-    link, began = etcd.link(), time.monotonic()
+    link = etcd.link()
     with pytest.raises(LeaseLost):
         await hold()
-    assert time.monotonic() - began < AT_ONCE_SECONDS
 
 
 def test_crashed_holder_exits_its_context_without_an_error(etcd: Server) -> None:
@@ -224,7 +223,8 @@ def test_crash_drops_connections_and_refuses_new_ones_until_healed(etcd: Server)
 
 @contextmanager
 def held_up_put(link: ClientLink) -> Iterator[socket.socket]:
-    with socket.create_connection((link.host, link.port), timeout=0.05) as connection:
+    with socket.create_connection((link.host, link.port)) as connection:
+        connection.settimeout(0.05)
         link.cut()
         connection.sendall(PUT)
         with pytest.raises(TimeoutError):

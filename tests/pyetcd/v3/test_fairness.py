@@ -1,7 +1,7 @@
 """Large requests are answered in steps, so that other clients need not wait.
 
-The tests compare the CPU time of the longest turn of the event loop with that of the whole request,
-because other programs do not change it.
+The tests compare the lines that the longest turn of the event loop executes with those of the whole
+request.
 """
 
 import asyncio
@@ -10,49 +10,49 @@ import json
 import socket
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import pairwise
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
-from pyetcd.base.scheduler import SLICE_SECONDS
 from pyetcd.protocol.framing import frames as f
 from pyetcd.protocol.messages.message import prefixed
 from pyetcd.protocol.messages.rpc import PutRequest, RangeRequest
 from pyetcd.testing import Server
-from tests.support.cpu_time import assert_below
+from tests.support.executed_lines import LineCounter, counts_lines
 from tests.support.http2 import field
 
 pytestmark = pytest.mark.slow
 
 KEYS = 20_000
-RENEWALS = 5000
+RENEWALS = 1000
 ALL = {"key": "aw==", "range_end": "bA=="}
 # "k000" to "k002"
 TENTH = {"key": "azAwMA==", "range_end": "azAwMg=="}
 
 
-class Meter:
-    """Measures the CPU time of each turn of an event loop."""
+@contextmanager
+def in_short_turns(server: Server, share: float = 1 / 10) -> Iterator[None]:
+    """Fail if one turn of the server's event loop does more than this share of the block's work."""
+    running, scheduler = server._backend._running, server._backend._member.server.scheduler
+    totals, is_over = [0], False
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.turns: list[float] = []
-        self._loop = loop
-        self._is_running = True
-        loop.call_soon_threadsafe(self._begin)
+    async def count() -> None:
+        with LineCounter() as counter, patch.object(scheduler, "clock", counter.seconds):
+            while not is_over:
+                await asyncio.sleep(0)
+                totals.append(counter.lines)
 
-    def _begin(self) -> None:
-        self._last = time.thread_time()
-        self._loop.call_soon(self._on_turn)
-
-    def _on_turn(self) -> None:
-        now = time.thread_time()
-        self.turns.append(now - self._last)
-        self._last = now
-        if self._is_running:
-            self._loop.call_soon(self._on_turn)
-
-    def stop(self) -> None:
-        self._is_running = False
+    counting = asyncio.run_coroutine_threadsafe(count(), running._loop)
+    running.call(asyncio.sleep(0))  # Wait until the counting has begun.
+    try:
+        yield
+    finally:
+        is_over = True
+        counting.result()
+    assert max(after - before for before, after in pairwise(totals)) < share * totals[-1]
 
 
 @pytest.fixture(scope="module")
@@ -111,19 +111,13 @@ def post(server: Server, path: str, body: str) -> bytes:
         "keepalives",
     ],
 )
-@pytest.mark.usefixtures("collector_off")
+@counts_lines
 def test_large_request_does_not_starve_others(server: Server, path: str, body: str) -> None:
-
-    def longest_share() -> float:
-        meter = Meter(server._backend._running._loop)
+    with in_short_turns(server):
         answer = post(server, path, body)
-        meter.stop()
-        # Each key begins like this in base64.
-        wanted = 3 if "limit" in body else KEYS * max(1, body.count(ALL["range_end"]))
-        assert answer.count(b'"azA') == wanted or answer.count(b'"ID"') == RENEWALS
-        return (max(meter.turns) - 2 * SLICE_SECONDS) / sum(meter.turns)
-
-    assert_below(1 / 10, longest_share)
+    # Each key begins like this in base64.
+    wanted = 3 if "limit" in body else KEYS * max(1, body.count(ALL["range_end"]))
+    assert answer.count(b'"azA') == wanted or answer.count(b'"ID"') == RENEWALS
 
 
 def metrics(server: Server) -> str:
@@ -134,55 +128,45 @@ def metrics(server: Server) -> str:
     return text
 
 
-def watch(server: Server, requests: list[dict[str, object]], responses: int) -> float:
-    """Send requests of one stream, and return the share of the longest turn until an answer."""
+def watch(server: Server, requests: list[dict[str, object]], responses: int) -> None:
+    """Send requests of one stream, and check that they are answered in short turns."""
     client = http.client.HTTPConnection("127.0.0.1", server.port, timeout=60)
-    meter = Meter(server._backend._running._loop)
-    client.request("POST", "/v3/watch", "".join(map(json.dumps, requests)))
-    response = client.getresponse()
-    for _ in range(responses):
-        assert response.readline()
-    meter.stop()
+    with in_short_turns(server):
+        client.request("POST", "/v3/watch", "".join(map(json.dumps, requests)))
+        response = client.getresponse()
+        for _ in range(responses):
+            assert response.readline()
     client.sock.shutdown(socket.SHUT_RDWR)
     client.close()
     while "etcd_debugging_mvcc_watcher_total 0" not in metrics(server):
         time.sleep(0.01)  # Otherwise the next test could write 20,000 keys for 3,000 watches.
-    return max(meter.turns) / sum(meter.turns)
 
 
-@pytest.mark.usefixtures("collector_off")
+@counts_lines
 def test_progress_requests_do_not_starve_others(server: Server) -> None:
     requests = [{"create_request": ALL}] * 3000 + [{"progress_request": {}}] * 1000
-    assert_below(0.1, lambda: watch(server, requests, responses=4000))
+    watch(server, requests, responses=4000)
 
 
-@pytest.mark.usefixtures("collector_off")
+@counts_lines
 def test_deletion_with_a_lease_does_not_starve_others(server: Server) -> None:
     """Also for those who wait for the events, which come in one response."""
-    revisions = []
-
-    def longest_share() -> float:
-        fill(server, lease=8)
-        header = json.loads(post(server, "/v3/kv/range", '{"key": "eA=="}'))["header"]
-        revisions.append(int(header["revision"]))
-        client = http.client.HTTPConnection("127.0.0.1", server.port, timeout=60)
-        client.request("POST", "/v3/watch", json.dumps({"create_request": ALL}))
-        response = client.getresponse()
-        response.readline()
-        meter = Meter(server._backend._running._loop)
+    fill(server, lease=8)
+    header = json.loads(post(server, "/v3/kv/range", '{"key": "eA=="}'))["header"]
+    client = http.client.HTTPConnection("127.0.0.1", server.port, timeout=60)
+    client.request("POST", "/v3/watch", json.dumps({"create_request": ALL}))
+    response = client.getresponse()
+    response.readline()
+    # The deletion itself is one step.
+    with in_short_turns(server, share=1 / 4):
         post(server, "/v3/lease/revoke", '{"ID": "8"}')
         events = json.loads(response.readline())["result"]["events"]
-        meter.stop()
-        client.close()
-        assert len(events) == KEYS
-        assert {event["type"] for event in events} == {"DELETE"}
-        return max(meter.turns) / sum(meter.turns)
-
-    # The deletion itself is one step.
-    assert_below(1 / 4, longest_share)
+    client.close()
+    assert len(events) == KEYS
+    assert {event["type"] for event in events} == {"DELETE"}
     # Watches of the past receive the same events.
-    past = {"create_request": ALL | {"start_revision": revisions[-1] + 1}}
-    assert_below(0.1, lambda: watch(server, [past], responses=2))
+    past = {"create_request": ALL | {"start_revision": int(header["revision"]) + 1}}
+    watch(server, [past], responses=2)
 
 
 def resident_megabytes() -> int:

@@ -96,7 +96,7 @@ def test_content_digest_is_stable_across_releases() -> None:
     assert digests(*chunks).content == 452484335779549820
 
 
-def test_hostile_chunks_run_no_code_and_are_digested_quickly(
+def test_hostile_chunks_run_no_code_and_do_not_hang_the_digest(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     cycle: list[object] = []

@@ -35,7 +35,7 @@ def test_threads_get_their_own_responses(etcd: Server) -> None:
 @pytest.mark.slow
 @pytest.mark.every_build
 def test_pending_call_fails_when_its_client_is_closed(etcd: Server) -> None:
-    client = Client(etcd.url)
+    client = Client(etcd.url, timeout_seconds=600)
     client.put("k", "v")
     errors: list[str] = []
 
@@ -50,7 +50,7 @@ def test_pending_call_fails_when_its_client_is_closed(etcd: Server) -> None:
     thread.start()
     wait_for_request(client)
     client.close()
-    thread.join(3)  # Less than the timeout of the call
+    thread.join(60)  # Less than the timeout of the call
     assert errors == ["the client is closed"]
 
 

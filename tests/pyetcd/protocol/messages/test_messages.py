@@ -33,7 +33,7 @@ from pyetcd.protocol.messages.wire import MAX_DEPTH, MAX_PACKED, SHORT_LIMIT
 from pyetcd.server.commands import decode, encode
 from pyetcd.v3.store.version import Version, without_value
 from scripts.v3_messages import read_definitions
-from tests.support.cpu_time import assert_below, least_seconds, seconds_of
+from tests.support.executed_lines import counts_lines, lines_of
 
 VALUES = {
     FieldDescriptor.TYPE_BYTES: st.binary(max_size=300),
@@ -225,14 +225,11 @@ def test_base64_variants_of_other_languages_are_accepted(text):
     assert PutRequest.from_json({"key": text}) == PutRequest(b"\xff\xef\x00")
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
-@pytest.mark.usefixtures("collector_off")
+@counts_lines
 def test_json_with_many_unknown_fields_needs_few_steps():
     """One request with 100,000 of them would stop all others."""
-    content = dict.fromkeys(map(str, range(100_000)), 1)
-    parsing = least_seconds(lambda: json.loads(json.dumps(content)))
-    assert_below(parsing, lambda: seconds_of(lambda: PutRequest.from_json(content)))
+    content = dict.fromkeys(map(str, range(10_000)), 1)
+    assert 0 < lines_of(lambda: PutRequest.from_json(content)) < len(content)
 
 
 def test_long_list_of_enums_is_refused():

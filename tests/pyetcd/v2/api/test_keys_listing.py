@@ -1,7 +1,6 @@
 """A large directory is sent in pieces, as fast as the client reads."""
 
 import json
-import time
 from itertools import count, pairwise
 
 import pytest
@@ -9,7 +8,7 @@ import pytest
 from pyetcd.base.scheduler import SLICE_SECONDS
 from pyetcd.http.budget import WINDOW_BYTES
 from tests.pyetcd.v2.api.direct import NOW, Client
-from tests.support.cpu_time import assert_below, seconds_of
+from tests.support.executed_lines import LineCounter, counts_lines, lines_of
 
 NODES = 3_000
 VALUE = b"x" * 1_000
@@ -132,21 +131,18 @@ def test_large_listing_has_no_later_writes():
 
 @pytest.mark.slow
 @pytest.mark.extended
-@pytest.mark.usefixtures("collector_off")
+@counts_lines
 @pytest.mark.parametrize("query", ["", "?sorted=true", "?recursive=true&sorted=true"])
-def test_huge_listing_never_blocks_loop_for_50_milliseconds(query: str):
+def test_huge_listing_does_little_of_its_work_in_each_iteration(query: str):
     client = Client()
-    client.server.scheduler.clock = time.perf_counter
+    client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
     for number in range(100_000):
         client.store.set(f"/d/{number * 7919 % 100_000:06d}", "v", NOW)
 
-    def longest_turn() -> float:
-        began = time.thread_time()
+    with LineCounter() as first:
         wire = client.begin("GET", f"/d{query}")
-        turns = [time.thread_time() - began]
-        while client.server.timers:
-            turns.append(seconds_of(client.run_timers))
-        assert wire.response().body.count(b'"value"') == 100_000
-        return max(turns)
-
-    assert_below(0.05, longest_turn)
+    turns = [first.lines]
+    while client.server.timers:
+        turns.append(lines_of(client.run_timers))
+    assert wire.response().body.count(b'"value"') == 100_000
+    assert max(turns) < sum(turns) / 20

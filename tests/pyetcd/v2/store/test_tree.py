@@ -1,13 +1,10 @@
 """The tree of nodes."""
 
-from time import process_time
-
 import pytest
 
 from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.store.tree import Tree
 from tests.pyetcd.v2.store.expirations import at
-from tests.support.cpu_time import assert_below
 
 
 def filled() -> Tree:
@@ -67,53 +64,48 @@ def test_node_order_is_the_same_on_all_members():
     tree.check()
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
-def test_removing_many_directories_is_faster_than_creating_them():
-    """It would take a hundred times as long if each of them cost a look at all others."""
+class CountedPath(str):
+    """A path that counts its lookups in dictionaries and sets."""
 
-    def ratio() -> float:
-        tree = Tree()
-        tree.make_directories("/d", 1)
-        began = process_time()
-        for number in range(20_000):
-            tree.make_directories(f"/d/{number}", 1)
-            tree.add(KeyNode(f"/d/{number}/k", "x", 1, 1, None))
-        created = process_time()
-        removed = tree.remove("/d")
-        ended = process_time()
-        assert len(removed) == 20_002
-        tree.check()
-        return (ended - created) / (created - began)
+    lookups = 0
 
-    assert_below(1, ratio)
+    def __hash__(self) -> int:
+        self.lookups += 1
+        return super().__hash__()
 
 
-def test_removing_many_files_does_not_visit_each_one():
+def test_removing_many_directories_looks_each_one_up_only_a_few_times():
+    tree = Tree()
+    tree.make_directories("/d", 1)
+    paths = [CountedPath(f"/d/{number}") for number in range(1000)]
+    for path in paths:
+        tree.add(KeyNode(path, None, 1, 1, None))
+        tree.add(KeyNode(f"{path}/k", "x", 1, 1, None))
+        path.lookups = 0
+    assert len(tree.remove("/d")) == 1002
+    assert 0 < max(path.lookups for path in paths) < 10
+    tree.check()
 
-    def ratio() -> float:
-        tree = Tree()
-        tree.make_directories("/d/full", 1)
-        tree.add(KeyNode("/d/full/k", "x", 1, 1, None))
-        for number in range(20_000):
-            tree.add(KeyNode(f"/d/{number}", "x", 1, 1, None))
-        began = process_time()
-        listed = [node.path for node in tree.nodes()]
-        seen = process_time()
-        removed = tree.remove("/d")
-        ended = process_time()
-        assert sum(map(len, removed)) == len(listed) - 1
-        assert len(tree) == 0
-        # They are freed later, in steps.
+
+def test_removing_many_files_does_not_look_up_each_one():
+    tree = Tree()
+    tree.make_directories("/d/full", 1)
+    tree.add(KeyNode("/d/full/k", "x", 1, 1, None))
+    paths = [CountedPath(f"/d/{number}") for number in range(20_000)]
+    for path in paths:
+        tree.add(KeyNode(path, "x", 1, 1, None))
+        path.lookups = 0
+    removed = tree.remove("/d")
+    assert not any(path.lookups for path in paths)
+    assert sum(map(len, removed)) == 20_003
+    assert len(tree) == 0
+    # They are freed later, in steps.
+    tree.free_removed()
+    assert 18_000 < sum(map(len, removed)) < 20_000
+    for _ in range(20):
         tree.free_removed()
-        assert 18_000 < sum(map(len, removed)) < 20_000
-        for _ in range(20):
-            tree.free_removed()
-        assert not tree._removed
-        tree.check()
-        return (ended - seen) / (seen - began)
-
-    assert_below(1, ratio)
+    assert not tree._removed
+    tree.check()
 
 
 @pytest.mark.parametrize("count", [3, 900, 2500])

@@ -1,6 +1,5 @@
 """Requests that are refused whatever the store contains."""
 
-import time
 import tracemalloc
 from contextlib import nullcontext
 from itertools import count, product
@@ -32,6 +31,7 @@ from pyetcd.v3.machine.requests import (
     txn_bytes,
 )
 from tests.pyetcd.v3.shapes import placements, request_in
+from tests.support.executed_lines import counts_lines, lines_of
 
 
 def put(key: bytes, **options: object) -> RequestOp:
@@ -116,20 +116,16 @@ def test_nested_transactions_share_one_limit() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.every_build
-def test_deeply_nested_changes_are_checked_quickly() -> None:
-    """Each key is looked at once, and not at every level."""
-
-    def seconds(depth: int) -> float:
+@counts_lines
+def test_nested_changes_are_not_checked_again_at_every_level() -> None:
+    def lines(depth: int) -> int:
         names = [b"%04d" % (number * 7 % 3000) for number in range(3000)]
         request = txn(*map(delete, names), *[put(b"a" + name) for name in names])
         for _ in range(depth):
             request = txn(request)
-        start = time.process_time()
-        check_txn(TxnRequest(success=[request]), max_operations=10_000)
-        return time.process_time() - start
+        return lines_of(lambda: check_txn(TxnRequest(success=[request]), max_operations=10_000))
 
-    assert min(seconds(90) for _ in range(3)) < 3 * min(seconds(1) for _ in range(3))
+    assert lines(90) < 2 * lines(1)
 
 
 def test_values_are_not_copied_for_each_level_of_a_transaction() -> None:
@@ -145,15 +141,16 @@ def test_values_are_not_copied_for_each_level_of_a_transaction() -> None:
     assert most < 10_000_000
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
-def test_large_transaction_is_checked_quickly() -> None:
-    """The event loop waits for the check. Comparing each key with each deletion takes minutes."""
-    names = [b"%d" % number for number in range(50_000)]
-    operations = [put(b"a" + name) for name in names] + [delete(b"b" + name) for name in names]
-    start = time.process_time()
-    check_txn(TxnRequest(success=operations), max_operations=100_000)
-    assert time.process_time() - start < 5
+@counts_lines
+def test_check_does_not_compare_each_key_with_each_deletion() -> None:
+    """That would block the event loop for minutes."""
+
+    def lines(count: int) -> int:
+        names = [b"%d" % number for number in range(count)]
+        operations = [put(b"a" + name) for name in names] + [delete(b"b" + name) for name in names]
+        return lines_of(lambda: check_txn(TxnRequest(success=operations), max_operations=100_000))
+
+    assert lines(1000) < 20 * lines(100)
 
 
 def parts_of(request: object, kind: type) -> list:

@@ -18,7 +18,7 @@ from pyetcd.protocol.messages.rpc import (
 from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.store import Store, keys, large_range, reading
 from pyetcd.v3.store.version import OVERHEAD_BYTES
-from tests.support.cpu_time import assert_below, least_seconds
+from tests.support.executed_lines import counts_lines, lines_of
 
 ALL = RangeRequest(b"k", b"l")
 EVERY_KEY = RangeRequest(b"\0", b"\0")
@@ -262,19 +262,19 @@ def test_transaction_pins_what_it_read_before_and_after_its_writes():
 
 
 @pytest.mark.slow
-@pytest.mark.every_build
+@counts_lines
 def test_discarding_does_not_compare_each_version_with_each_reader():
-    def seconds(versions: int) -> float:
+    def lines(versions: int) -> int:
         store = filled(10)
         pins = [store.pin(b"k", b"l%d" % number, store.revision) for number in range(2000)]
         for _ in range(4000):
             store.put(PutRequest(b"k001"))
         store.compact(store.revision)
-        result = least_seconds(lambda: store.discard(versions))
+        result = lines_of(lambda: store.discard(versions))
         assert (store.is_discarding, store.reader_count) == (True, len(pins))
         return result
 
-    assert_below(20, lambda: seconds(200) / seconds(2))
+    assert lines(200) < 20 * lines(2)
 
 
 @pytest.mark.parametrize("seed", range(8))

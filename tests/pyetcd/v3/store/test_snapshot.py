@@ -1,14 +1,12 @@
 """Snapshots are encoded while the store changes, and damaged ones are refused."""
 
-from time import thread_time
-
 import msgpack
 import pytest
 
 from pyetcd.base.scheduler import finish
 from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.v3.store import CorruptSnapshot, Store
-from tests.support.cpu_time import assert_below
+from tests.support.executed_lines import LineCounter, counts_lines
 
 
 def store_with_history() -> Store:
@@ -60,37 +58,31 @@ def test_snapshot_is_complete_if_another_one_replaces_the_store() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.every_build
+@counts_lines
 def test_store_is_restored_in_short_steps() -> None:
     """Other requests are answered between two of them."""
-
-    def long_share() -> float:
-        store = Store()
-        store.grant_lease(7, 60, now=0)
-        count = 20_000
-        for number in range(count):
-            # In no order, and some keys twice
-            store.put(
-                PutRequest(b"%d" % (number * 7919 % (count - 500)), b"x", lease=number % 2 * 7)
-            )
-        store.delete_range(DeleteRangeRequest(b"1", b"12"))
-        chunks = list(store.capture())
-        steps = Store.restore_in_steps(iter(chunks))
-        seconds = []
-        restored = None
-        while restored is None:
-            began = thread_time()
+    store = Store()
+    store.grant_lease(7, 60, now=0)
+    count = 20_000
+    for number in range(count):
+        # In no order, and some keys twice
+        store.put(PutRequest(b"%d" % (number * 7919 % (count - 500)), b"x", lease=number % 2 * 7))
+    store.delete_range(DeleteRangeRequest(b"1", b"12"))
+    chunks = list(store.capture())
+    steps = Store.restore_in_steps(iter(chunks))
+    lines = []
+    restored = None
+    while restored is None:
+        with LineCounter() as step:
             try:
                 next(steps)
             except StopIteration as end:
                 restored = end.value
-            seconds.append(thread_time() - began)
-        restored.check()
-        assert list(restored.capture()) == chunks
-        assert len(seconds) > 60
-        return sorted(seconds)[-3] / sum(seconds)
-
-    assert_below(1 / 10, long_share)
+        lines.append(step.lines)
+    restored.check()
+    assert list(restored.capture()) == chunks
+    assert len(lines) > 60
+    assert max(lines) < sum(lines) / 10
 
 
 def test_abandoned_snapshot_does_not_keep_old_versions() -> None:

@@ -1,7 +1,7 @@
 """Rules of the store that random requests seldom reach; see `test_model.py`."""
 
-import time
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -20,7 +20,7 @@ from pyetcd.protocol.messages.rpc import (
 from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import PAGE_VERSIONS
-from tests.support.cpu_time import assert_below, least_seconds
+from tests.support.executed_lines import LineCounter, counts_lines, lines_of
 
 
 def test_nested_comparisons_see_the_state_before_the_transaction() -> None:
@@ -233,19 +233,18 @@ def test_first_keys_of_a_large_range_need_no_full_sort(target, order):
     assert [kv for step in rest for kv in step.kvs] == whole[:5]
 
 
+@counts_lines
 def test_ranges_after_the_limit_are_not_read():
+    store = Store()
+    for number in range(2000):
+        store.put(PutRequest(b"k%04d" % number, bytes(10_000)))
 
-    def last_share() -> float:
-        store = Store()
-        for number in range(2000):
-            store.put(PutRequest(b"k%04d" % number, bytes(10_000)))
-        steps = store.check_ranges([RangeRequest(b"k", b"l")] * 300, at_once=False)
-        times = [time.process_time()]
-        with pytest.raises(V3Error, match="too large"):
-            times.extend(time.process_time() for _ in steps)
-        return (time.process_time() - times[-1]) / (times[-1] - times[0])
+    def lines(ranges: int) -> int:
+        with LineCounter() as counter, pytest.raises(V3Error, match="too large"):
+            list(store.check_ranges([RangeRequest(b"k", b"l")] * ranges, at_once=False))
+        return counter.lines
 
-    assert_below(1 / 2, last_share)
+    assert lines(100) < 2 * lines(10)
 
 
 def test_range_that_is_compacted_during_the_check_is_not_read():
@@ -265,17 +264,15 @@ def test_range_that_is_compacted_during_the_check_is_not_read():
         store.range(past)
 
 
-def test_single_keys_of_a_transaction_are_not_read_to_measure_them():
+@pytest.mark.sources_only("replaces Store._range")
+def test_single_keys_of_a_transaction_are_not_read_to_measure_them(monkeypatch):
     store = Store()
     requests = [RangeRequest(b"k%d" % number) for number in range(120)]
     for request in requests:
         store.put(PutRequest(request.key, bytes(100)))
-
-    def ratio() -> float:
-        checked = least_seconds(lambda: [*store.check_ranges(requests, at_once=True)])
-        return checked / least_seconds(lambda: [*map(store.range, requests)])
-
-    assert_below(1, ratio)
+    monkeypatch.setattr(Store, "_range", read := MagicMock())
+    assert list(store.check_ranges(requests, at_once=True)) == []
+    read.assert_not_called()
 
 
 @pytest.mark.parametrize("keys_only", [False, True])
@@ -309,12 +306,11 @@ def test_old_version_of_a_hot_key_is_found_in_steps(range_end):
 
 
 @pytest.mark.slow
-@pytest.mark.every_build
-@pytest.mark.usefixtures("collector_off")
+@counts_lines
 def test_large_deletions_do_not_scan_every_lease():
     """A transaction can have more than a hundred of them."""
 
-    def seconds(store: Store) -> float:
+    def lines(store: Store) -> int:
         for number in range(2000):
             store.put(PutRequest(b"k%04d" % number))
         deletions = [
@@ -323,33 +319,23 @@ def test_large_deletions_do_not_scan_every_lease():
         request = TxnRequest(
             success=[RequestOp(request_delete_range=deletion) for deletion in deletions]
         )
-        start = time.process_time()
-        store.txn(request)
-        return time.process_time() - start
+        return lines_of(lambda: store.txn(request))
 
     store = Store()
-    alone = min(seconds(store) for _ in range(3))
+    alone = lines(store)
     for lease in range(1, 20_001):
         store.grant_lease(lease, 60, now=0)
         store.put(PutRequest(b"lease/%d" % lease, lease=lease))
-    assert min(seconds(store) for _ in range(3)) < 10 * alone
+    assert lines(store) < 10 * alone
 
 
-@pytest.mark.usefixtures("collector_off")
+@pytest.mark.sources_only("replaces the keys of leases")
 def test_deletion_does_not_scan_all_leased_keys():
     """Leases can have a million keys."""
-
-    def seconds(store: Store) -> float:
-        for number in range(500):
-            store.put(PutRequest(b"k%03d" % number))
-        start = time.process_time()
-        store.delete_range(DeleteRangeRequest(b"k", b"l"))
-        return time.process_time() - start
-
-    store = Store()
-    alone = min(seconds(store) for _ in range(5))
-    names = {b"lease/%d" % number for number in range(1000)}
-    for lease in range(1, 501):
-        store.grant_lease(lease, 60, now=0)
-        store.leases.get(lease).keys = names
-    assert min(seconds(store) for _ in range(5)) < 5 * alone
+    store, leased_keys = Store(), MagicMock()
+    for number in range(1, 501):
+        store.put(PutRequest(b"k%03d" % number))
+        store.grant_lease(number, 60, now=0)
+        store.leases.get(number).keys = leased_keys
+    assert store.delete_range(DeleteRangeRequest(b"k", b"l")).deleted == 500
+    assert leased_keys.mock_calls == []

@@ -1,6 +1,5 @@
 """Rules of watchers that random requests do not reach; see `test_model.py`."""
 
-import time
 from functools import partial
 
 import pytest
@@ -9,6 +8,7 @@ from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, Request
 from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.store import KeyChange, RangeWatcher, Store
 from pyetcd.v3.store.watchers import AT_ONCE_BYTES, LISTED_BYTES
+from tests.support.executed_lines import counts_lines, lines_of
 
 
 class Client:
@@ -144,15 +144,10 @@ def test_change_finds_the_watchers_of_its_prefixes() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.every_build
-def test_range_watchers_do_not_slow_down_changes_of_other_keys() -> None:
-    """Not even after they have ended, because a dictionary keeps the places of removed items."""
-
-    def seconds(store: Store) -> float:
-        start = time.process_time()
-        for _ in range(500):
-            store.put(PutRequest(b"w05000", b""))
-        return time.process_time() - start
+@counts_lines
+def test_change_does_not_visit_the_range_watchers_of_other_keys() -> None:
+    def lines(store: Store) -> int:
+        return lines_of(lambda: [store.put(PutRequest(b"w05000", b"")) for _ in range(100)])
 
     store = Store()
     watchers = [
@@ -160,15 +155,15 @@ def test_range_watchers_do_not_slow_down_changes_of_other_keys() -> None:
         for number in range(10_000)
     ]
     store.watch(watchers[0], 1)
-    alone = min(seconds(store) for _ in range(3))
+    alone = lines(store)
     for watcher in watchers[1:]:
         watcher.next_revision = store.revision + 1
         store.watch(watcher, 1)
-    watched = min(seconds(store) for _ in range(3))
+    watched = lines(store)
     for watcher in watchers[1:]:
         store.unwatch(watcher)
     assert watched < 20 * alone
-    assert min(seconds(store) for _ in range(3)) < 2 * alone
+    assert lines(store) < 2 * alone
     store.check()
 
 

@@ -1,7 +1,6 @@
 """The JSON gateway in front of a small service."""
 
 import json
-import time
 from itertools import count
 from weakref import ref
 
@@ -34,7 +33,7 @@ from pyetcd.v3.transport.call import Call
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.gateway import Gateway
 from tests.pyetcd.v3.fake_services import Timers
-from tests.support.cpu_time import assert_below
+from tests.support.executed_lines import LineCounter, counts_lines
 from tests.support.http import Response, Wire, request
 
 WATCH_A = WatchRequest(create_request=WatchCreateRequest(b"a"))
@@ -196,29 +195,31 @@ def test_gateway_refuses_request_with_too_many_fields(service, timers, caplog):
     [
         '{"key": "eA=="' + "".join(f', "{name}": 1' for name in range(100_000)) + "}",
         '{"x": [0' + (",2.47" + "03282292" * 9 + "e-324") * 33_000 + "]}",
-        '{"x": [0' + ("," + "9" * 4300) * 600 + "]}",
         '{"key": "eA=="}' * 35_000,
         '{"x": [0' + (", " + "[" * 900 + "]" * 900) * 1000 + "]}",
         '{"name": "' + "x" * 2_000_000 + '"}',
     ],
-    ids=["fields", "fractions", "digits", "messages", "lists", "text"],
+    ids=["fields", "fractions", "messages", "lists", "text"],
 )
-@pytest.mark.usefixtures("collector_off")
-def test_gateway_parses_many_small_parts_quickly(service, timers, body):
-    """All other clients wait for that."""
-
-    def seconds() -> float:
-        methods, scheduler = {"KV.Put": service.put}, Scheduler(timers.call_later, float)
-        wire = Wire(Router(Gateway(methods, scheduler, {}).routes))
-        data = request("POST", "/v3/kv/put", body.encode())
-        start = time.process_time()
-        wire.send(data)
+@counts_lines
+def test_gateway_does_not_loop_over_the_parts_of_a_large_body(service, timers, body):
+    """All other clients would wait for that."""
+    methods, scheduler = {"KV.Put": service.put}, Scheduler(timers.call_later, float)
+    wire = Wire(Router(Gateway(methods, scheduler, {}).routes))
+    with LineCounter() as counter:
+        wire.send(request("POST", "/v3/kv/put", body.encode()))
         timers.run()
-        ended = time.process_time()
-        assert wire.response().status in (200, 400)
-        return ended - start
+    assert wire.response().status in (200, 400)
+    assert 0 < counter.lines < 10_000
 
-    assert_below(0.25, seconds)
+
+def test_gateway_does_not_convert_the_numbers_of_unknown_fields(service, timers):
+    """Converting long numbers is so slow that Python would refuse this one."""
+    methods, scheduler = {"KV.Put": service.put}, Scheduler(timers.call_later, float)
+    wire = Wire(Router(Gateway(methods, scheduler, {}).routes))
+    wire.send(request("POST", "/v3/kv/put", b'{"x": %b}' % (b"9" * 5000)))
+    timers.run()
+    assert wire.response().status == 200
 
 
 def test_large_requests_of_several_clients_are_parsed_over_several_iterations(service, timers):

@@ -9,7 +9,6 @@ DOCS: Final = Path(__file__).resolve().parents[2] / "docs"
 # The rows to draw, and their labels. All have the same load.
 ROWS: Final = {
     "Put, 4 connections with 64 streams each": "Put",
-    "three members: Put": "Put, three members",
     "Txn that compares a revision": "Transaction",
     "Range of one key, linearizable": "Range of one key",
     "Range of 100 keys": "Range of 100 keys",
@@ -38,7 +37,7 @@ def main() -> None:
     axes.axvline(1, color="#24292f", linewidth=1, linestyle="--", label="etcd", zorder=0)
     axes.set_yticks(range(len(ROWS)), ROWS.values())
     figure.supxlabel(
-        "Throughput as a multiple of etcd 3.7's (two cores, 256 streams, deadlines)", size=10
+        "Throughput as a multiple of etcd 3.7's (one member, 256 streams)", size=10
     )
     axes.invert_yaxis()
     axes.spines[["top", "right"]].set_visible(False)

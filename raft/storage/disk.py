@@ -202,7 +202,7 @@ class DiskStorage:
     @property
     def is_outdated(self) -> bool:
         """Whether the log is marked as outdated. Raises OSError."""
-        return _is_outdated(self._files, self._config)
+        return _is_outdated(self._files or DiskFiles(), self._config)
 
     @property
     def wal_path(self) -> Path:

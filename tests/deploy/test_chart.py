@@ -231,7 +231,8 @@ def test_job_runs_before_every_change_and_needs_nothing_before_the_installation(
 def test_job_knows_whether_an_upgrade_restarts_the_members() -> None:
     running = render()["ConfigMap/etcd-scaling"]["data"]["RUNNING_ROLLOUT"]
     assert job_variables(render("--set=prometheus.enabled=true"))["ROLLOUT"] == running
-    assert job_variables(render("--set=image=new"))["ROLLOUT"] not in (running, "")
+    for change in ("image=new", "podAnnotations.owner=new"):
+        assert job_variables(render(f"--set={change}"))["ROLLOUT"] not in (running, "")
     held = render("--set=image=new,updateStrategy=OnDelete")
     assert held["StatefulSet/etcd"]["spec"]["updateStrategy"]["type"] == "OnDelete"
     assert job_variables(held)["ROLLOUT"] == ""

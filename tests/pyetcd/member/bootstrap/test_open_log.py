@@ -13,12 +13,14 @@ from pyetcd.backup.evidence import NewestBackup
 from pyetcd.base.parsers.urls import parse_urls_map
 from pyetcd.config import Config, parse
 from pyetcd.member.bootstrap import BootstrapError, Hooks, Start, open_log
+from pyetcd.member.bootstrap.force_claim import Claim, Forcing
 from pyetcd.member.bootstrap.founding import QUIET_SECONDS
 from pyetcd.member.bootstrap.succession import record_conflict
 from pyetcd.member.initial_root import locking_commands
 from pyetcd.server import commands
 from pyetcd.server.branches.revision_floor import Revisions
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.cluster.peer_pages import Answer
 from pyetcd.server.startup.data_dir import FIRST_TIME
 from pyetcd.server.startup.new_id import saved_id
 from tests.pyetcd.member.bootstrap.world import NAMES, PEERS, RUNNING, A, B, C, World
@@ -94,6 +96,30 @@ async def test_force_flag_is_rejected_while_another_member_is_running(tmp_path: 
     with pytest.raises(BootstrapError, match="another member of the cluster is running"):
         await start(world, tmp_path, FORCE)
     assert await start(world, tmp_path) == before
+
+
+@virtual
+async def test_refused_force_flag_works_once_the_other_member_has_stopped(tmp_path: Path) -> None:
+    await start(world := World(), tmp_path)
+    published = {member.id: member._replace(client_urls=(OWN,)) for member in FLAGS.in_order()}
+    world.serve(Membership(FLAGS.id, published), SECOND)
+    with pytest.raises(BootstrapError, match="stop it first"):
+        await start(world, tmp_path, FORCE)
+    assert commands_in(await start(World(), tmp_path, FORCE))
+
+
+@virtual
+async def test_member_that_yielded_is_not_forced_until_it_starts_without_the_flag(tmp_path) -> None:
+    before = await start(world := World(), tmp_path)
+    rival = Forcing("b", Claim(FLAGS.id, term=9, last_index=9, member_id=2))
+    world.answers[f"{SECOND}/members"] = Answer(503, "", rival.page())
+    with pytest.raises(BootstrapError, match="takes precedence"):
+        await start(world, tmp_path, FORCE)
+    for _ in range(2):
+        with pytest.raises(BootstrapError, match="an earlier start was refused"):
+            await start(World(), tmp_path, FORCE)
+    assert await start(World(), tmp_path) == before
+    assert commands_in(await start(World(), tmp_path, FORCE))
 
 
 @virtual

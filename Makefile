@@ -99,8 +99,7 @@ Simulations and faults (tests/faults.md)
   test-archive       build the Linux archive, and test it, also in a root without Python, as root
   test-wine          run a cluster, the fixtures and the lab on Windows' Python, under Wine
   mutants            check that the simulators find known bugs
-  mutation-test      print small changes that the tests miss
-  safety-mutants     fail if the tests miss a small change to a safety rule
+  mutation-test      print small bugs in the changed lines that the tests miss, as root
 
 Measurements (docs/reference/performance.md)
   bench              measure speed; ETCD=PATH also measures etcd
@@ -140,7 +139,7 @@ endef
 .PHONY: test-imitated-mac test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: archive test-archive lint-workflows release-archive release-wheels release-image check-tag check-approval publish
 .PHONY: sim-coordination sim-links test-kubernetes kubernetes-node test-machines test-containers test-wine etcd helm python-etcd3 client-faults drivers
-.PHONY: mutants mutation-test safety-mutants bench run start kill docs site site-serve messages client lock ci clean venv
+.PHONY: mutants mutation-test bench run start kill docs site site-serve messages client lock ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
 PLAYGROUND := -P -m pyetcd playground --from-make
@@ -373,10 +372,7 @@ mutants: $(TOOLS)
 
 # Changes the sources in small ways, and prints the changes that the tests miss. See tests/faults.md.
 mutation-test: $(TOOLS)
-	$(BIN)/python -m tests.mutants.modules $(or $(ARGS),raft pyetcd --sample 200)
-
-safety-mutants: $(TOOLS)
-	$(BIN)/python -m tests.mutants.safety $(ARGS)
+	$(BIN)/python -m tests.mutation $(ARGS)
 
 # Measures the installed wheel, and draws build/scaling.png. `make bench ETCD=/path/to/etcd` also
 # measures a real etcd. See docs/reference/performance.md.

@@ -33,8 +33,11 @@ def main() -> None:
         selected = {path: find_tests(path) for path in sorted(changed_files(since))}
         nearby = sorted({str(test) for tests in selected.values() for test in tests})
         untested = [path for path, tests in selected.items() if not tests and path.exists()]
-        added = added_lines(since)
-        lines = {path: added[path] for path in added if path.parts[0] in ("raft", "pyetcd")}
+        lines = {
+            path: added
+            for path, added in added_lines(since).items()
+            if path.parts[0] in ("raft", "pyetcd") and path.suffix == ".py"
+        }
     else:
         print("Without a git history, the changes are unknown, so no slow tests run.")
     if nearby:

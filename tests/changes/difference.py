@@ -4,10 +4,10 @@ import re
 import shutil
 import subprocess
 import sys
-from functools import cache
 from pathlib import Path
 
 _PATCH = ("--unified=0", "--no-color", "--no-ext-diff", "--dst-prefix=b/", "--find-renames")
+_CODE = ("*.py", "*.sh")
 
 
 def branch_point() -> str | None:
@@ -25,10 +25,9 @@ def changed_files(since: str) -> list[Path]:
     return [*_paths("diff", "-z", "--name-only", "--no-renames", since, "--"), *_untracked()]
 
 
-@cache
 def added_lines(since: str) -> dict[Path, set[int]]:
-    """Return the lines of each Python file that are new since a commit. Moving a file adds none."""
-    difference = _git("diff", *_PATCH, since, "--", "*.py")
+    """Return the lines of Python and shell that are new since a commit. Moving a file adds none."""
+    difference = _git("diff", *_PATCH, since, "--", *_CODE)
     _, *parts = re.split(r"^\+\+\+ (?:b/)?(.*)$", difference, flags=re.MULTILINE)
     added = {
         Path(name): {
@@ -38,7 +37,7 @@ def added_lines(since: str) -> dict[Path, set[int]]:
         }
         for name, hunks in zip(parts[::2], parts[1::2], strict=True)
     }
-    for path in _untracked("*.py"):
+    for path in _untracked(*_CODE):
         added[path] = set(range(1, len(path.read_bytes().splitlines()) + 1))
     return {path: lines for path, lines in added.items() if lines}
 

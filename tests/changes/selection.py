@@ -1,30 +1,52 @@
-"""Chooses the test files whose slow tests run for a changed file."""
+"""Chooses the tests of a changed file, for `make check` and `make mutation-test`."""
 
 from pathlib import Path
 
-from tests.mutants.safety import AREAS
-
-# Tests that are outside their package's folder, because they need a browser, members or machines
+# Tests outside their subject's folder, which span packages or need a browser, members or machines
 _ELSEWHERE = {
+    ".github": "tests/deploy/test_workflows.py",
+    "raft/objects": "tests/locks",
+    "pyetcd/client/v2": "tests/locks",
+    "pyetcd/client/v3": "tests/locks",
+    "pyetcd/client/etcd3": "tests/clients/etcd3",
+    "pyetcd/v2": "tests/pyetcd/v2/api",
+    "pyetcd/v3": "tests/pyetcd/v3/services",
     "pyetcd/ui": "tests/ui",
     "pyetcd/playground": "tests/cluster/test_local_cluster.py",
     "pyetcd/deployment/install.sh": "tests/docs/test_installer.py",
     "pyetcd/deployment/apply/steps.sh": "tests/docs/test_installer.py",
     "pyetcd/ctl/apply_restore.py": "tests/pyetcd/deployment/apply/test_restorer.py",
 }
+# A module that more test files import is a tool for them, and not their subject.
+_MOST_IMPORTERS = 15
 
 
-def find_tests(path: Path) -> set[Path]:
-    """Return the tests of a file's folder, those that name the file, and those listed for it."""
+def find_tests(path: Path) -> list[Path]:
+    """Return the tests of a file's folder, those that name the file, and those listed for it.
+
+    The ones that are most likely to be about this file come first.
+    """
     if path.match("test_*.py"):
-        return {path} if path.exists() else set()
-    found = _mirroring(path) | _naming(path)
-    listed = [tests for package, tests in _ELSEWHERE.items() if path.is_relative_to(package)]
-    for area in AREAS.values():
-        if path.as_posix() in area["modules"]:
-            listed += area["tests"]
-    for test in map(Path, listed):
-        found.update(test.rglob("test_*.py") if test.is_dir() else [test])
+        return [path] if path.exists() else []
+    mirroring, naming = _mirroring(path), _naming(path)
+
+    def distance(test: Path) -> tuple[bool, ...]:
+        return (
+            test.as_posix() != _ELSEWHERE.get(path.as_posix()),
+            path.stem not in test.stem,
+            test not in naming,
+            test not in mirroring,
+            path.parent.name not in test.stem,
+        )
+
+    return sorted(sorted(mirroring | naming | _listed(path)), key=distance)
+
+
+def _listed(path: Path) -> set[Path]:
+    found: set[Path] = set()
+    for subject, name in _ELSEWHERE.items():
+        if path.is_relative_to(subject) and path.suffix != ".md":
+            found.update(Path(name).glob("test_*.py") if Path(name).is_dir() else [Path(name)])
     return found
 
 
@@ -42,9 +64,13 @@ def _mirroring(path: Path) -> set[Path]:
 
 
 def _naming(path: Path) -> set[Path]:
-    """Return the tests that name a file which they cannot import, such as a script or a page."""
+    """Return the tests that import from a module, or that name a script, a page or another file."""
     if path.suffix == ".py" and len(path.parts) > 1:
-        return set()
+        importers = _containing(f"from {'.'.join(path.with_suffix('').parts)} import ")
+        return importers if len(importers) <= _MOST_IMPORTERS else set()
     # Without a suffix, a name such as "run" is an ordinary word.
-    name = path.name if path.suffix else path.as_posix()
-    return {test for test in Path("tests").rglob("test_*.py") if name in test.read_text("utf-8")}
+    return _containing(path.name if path.suffix else path.as_posix())
+
+
+def _containing(text: str) -> set[Path]:
+    return {test for test in Path("tests").rglob("test_*.py") if text in test.read_text("utf-8")}

@@ -55,6 +55,11 @@ PROJECT = {
         ("docs/operate/new.md", "docs/test_pages.py", True),
         ("Makefile", "scripts/test_makefile.py", True),
         (".github/workflows/push.yml", "deploy/test_workflows.py", True),
+        (".github/actions/prepare/action.yml", "deploy/test_workflows.py", True),
+        ("pyetcd/client/etcd3/new.py", "clients/etcd3/test_differential.py", True),
+        ("scripts/archive/launcher.sh", "scripts/test_archive_build.py", True),
+        ("pyetcd/deployment/apply/desired.py", "docs/test_installer.py", True),
+        ("scripts/harness/processes.py", "docs/test_installer.py", False),
         (".ci/run", "test_samples.py", False),
     ],
 )
@@ -63,6 +68,16 @@ def test_change_chooses_the_tests_of_its_package_and_its_rules(
 ):
     monkeypatch.chdir(ROOT)
     assert (Path("tests", test) in find_tests(Path(changed))) == is_chosen
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("changed", "first"),
+    [("raft/storage/wal.py", "test_wal"), ("pyetcd/deployment/apply/steps.sh", "test_installer")],
+)
+def test_closest_tests_come_first(monkeypatch, changed, first):
+    monkeypatch.chdir(ROOT)
+    assert find_tests(Path(changed))[0].stem == first
 
 
 @pytest.fixture
@@ -103,7 +118,7 @@ def test_slow_and_quick_tests_of_the_package_catch_a_mistake(rule, mark):
 @pytest.mark.slow
 def test_changed_files_without_tests_are_named(rule):
     Path("unknown.sh").touch()
-    rule.with_name("known.sh").touch()
+    rule.with_name("known.sh").write_text("exit 1\n")
     status, output = check()
     assert (status, output.partition("no tests were found:\n")[2]) == (0, "unknown.sh\n")
 

@@ -1,56 +1,22 @@
-"""Small changes to a source file that decide a tie the other way, narrow a rule or skip a step."""
+"""Small changes to a Python file that decide a tie the other way, narrow a rule or skip a step."""
 
 import ast
 import copy
-from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
-from types import CodeType
+from functools import partial
+from pathlib import Path
 from typing import Final
+
+from tests.mutation.mutant import Mutant
 
 _TIES: Final = {ast.Lt: ast.LtE, ast.LtE: ast.Lt, ast.Gt: ast.GtE, ast.GtE: ast.Gt}
 _OUTPUT: Final = {"debug", "info", "warning", "echo", "say"}
 _Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
-@dataclass(frozen=True)
-class Mutant:
-    """A source file in which one expression or statement is replaced."""
-
-    path: str
-    module: ast.Module
-    original: ast.expr | ast.stmt
-    replacement: ast.expr | ast.stmt
-    lines: range  # of the statement, or of its header if it has a body
-    function: str
-    name: str  # unique in the file, and independent of line numbers and of the function
-
-    def __str__(self) -> str:
-        return f"{self.path}:{self.original.lineno}: {self.name}"
-
-    def compile(self) -> CodeType:
-        """Compile the changed file."""
-        replacement = self.replacement
-        if isinstance(self.original, ast.stmt):
-            # Dead code keeps the function's closure, without which its code cannot be swapped.
-            replacement = ast.If(ast.Constant(False), [self.original], [])
-        replacement = ast.copy_location(copy.copy(replacement), self.original)
-        # Copying the other functions would take longer than most tests.
-        shared: dict[int, ast.AST] = {
-            id(node): node
-            for parent in (self.module, *self.module.body)
-            for node in getattr(parent, "body", ())
-            if not node.lineno <= self.lines.start <= node.end_lineno
-        }
-        shared[id(self.original)] = ast.fix_missing_locations(replacement)
-        changed = copy.deepcopy(self.module, memo=shared)
-        return compile(changed, self.path, "exec", dont_inherit=True)
-
-
-def mutants_of(path: str, source: str) -> Iterator[Mutant]:
+def mutants_of(path: Path, source: str) -> Iterator[Mutant]:
     """Yield the mutants of all functions in a file."""
     module = ast.parse(source)
-    seen: Counter[str] = Counter()
     for statement, function in _statements_in_functions(module, ""):
         header = [
             node
@@ -60,10 +26,12 @@ def mutants_of(path: str, source: str) -> Iterator[Mutant]:
         last = header[-1] if header and hasattr(statement, "body") else statement
         lines = range(statement.lineno, (last.end_lineno or last.lineno) + 1)
         for original, replacement in _changes(statement, header, function):
-            name = f"{ast.unparse(original)}  ->  {ast.unparse(replacement)}"
-            seen[name] += 1
-            name += f"  #{seen[name]}" if seen[name] > 1 else ""
-            yield Mutant(path, module, original, replacement, lines, function, name)
+            changed = partial(_replaced, module, original, replacement)
+            yield Mutant(path, lines, ast.unparse(original), ast.unparse(replacement), changed)
+
+
+def _replaced(module: ast.Module, original: ast.AST, replacement: ast.AST) -> str:
+    return ast.unparse(copy.deepcopy(module, memo={id(original): replacement}))
 
 
 def _statements_in_functions(parent: ast.AST, function: str) -> Iterator[tuple[ast.stmt, str]]:

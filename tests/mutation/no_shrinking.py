@@ -1,4 +1,4 @@
-"""A pytest plugin for `modules.py`: property tests repeat their examples, and fail at once."""
+"""A pytest plugin that makes property tests repeat their examples, and fail at once."""
 
 from hypothesis import HealthCheck, Phase, settings
 

@@ -10,7 +10,7 @@ from coverage import Coverage
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--baseline-of", help="record the executed lines of this file")
-    parser.addoption("--baseline-seconds", type=float, help="start no test after this time")
+    parser.addoption("--baseline-seconds", type=float, help="the time for the tests")
     parser.addoption("--baseline-output", type=Path, help="write the record to this file")
     parser.addoption("--only-tests", type=Path, help="a JSON file with the IDs of the tests to run")
 
@@ -46,7 +46,9 @@ class _Recorder:
         self._coverage.start()
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:
-        if self._passed and time.monotonic() - self._start > self._seconds:
+        # The closest file always finishes, or most survivors would be false alarms.
+        is_closest = not self._passed or self._passed[0].startswith(nodeid.partition("::")[0])
+        if not is_closest and time.monotonic() - self._start > self._seconds:
             pytest.exit("the time for this file is over", pytest.ExitCode.OK)
         self._coverage.switch_context(nodeid)
 

@@ -59,6 +59,13 @@ def test_survivors_in_modules_and_scripts_are_reported_without_failing():
 
 
 @pytest.mark.extended
+def test_only_the_closest_test_file_runs_beyond_the_time_for_tests():
+    commit({"tests/deploy/test_other.py": "def test(): pass"})
+    done = mutate("pass\ndef test_tie(): assert fits(2)", "--test-seconds=0")
+    assert done.stdout.endswith("using 2 of its 3 tests\n1 caught, 0 left untried\n")
+
+
+@pytest.mark.extended
 def test_failure_without_a_mutant_fails_the_command():
     done = mutate("assert fits(3)")
     assert (done.returncode, "fail without a mutant" in done.stderr) == (1, True)

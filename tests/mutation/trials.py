@@ -60,7 +60,7 @@ class Trials:
             sys.exit(f"cannot create the sandbox, which requires root: {check.stdout}")
 
     def baseline(self, path: Path) -> Baseline:
-        """Run as many tests of the unchanged file as fit into its time, the closest first."""
+        """Run the closest test file without a mutant, and then other tests while time remains."""
         if not (tests := find_tests(path)):
             return Baseline(0, 0, {})
         record = self._kept / "baseline.json"

@@ -374,25 +374,24 @@ mutants: $(TOOLS)
 mutation-test: $(TOOLS)
 	$(BIN)/python -m tests.mutation $(ARGS)
 
-# Measures the installed wheel, and draws build/scaling.png. `make bench ETCD=/path/to/etcd` also
-# measures a real etcd. See docs/reference/performance.md.
+# Measures the installed wheel, or with FROM_ARCHIVE=1 the Linux archive. `make bench ETCD=/path/to/etcd`
+# also measures a real etcd. See docs/reference/performance.md.
+MEASURED := $(if $(FROM_ARCHIVE),$(ARCHIVE_COPY),$(WHEEL))
+MEASURE = PYTHONSAFEPATH=1 $(<D)/bin/python -m
 BESIDE := $(if $(ETCD),--etcd $(ETCD))
-bench: $(WHEEL)
-	build/wheel/bin/python $(PIP) 'pyetcd-server[bench]'
-	$(INSTALLED) -m scripts.bench $(BESIDE)
-	$(INSTALLED) -m scripts.bench.failover $(BESIDE)
-	$(INSTALLED) -m scripts.bench.fairness $(BESIDE)
-	$(INSTALLED) -m scripts.bench.large_lists $(BESIDE)
-	$(INSTALLED) -m scripts.bench.clients $(BESIDE)
-	$(INSTALLED) -m scripts.bench.scaling
-	$(INSTALLED) -m scripts.bench.aged $(BESIDE)
-	$(INSTALLED) -m scripts.bench.fleet $(BESIDE)
-	$(INSTALLED) -m scripts.bench.go_requests $(BESIDE)
+bench: $(MEASURED)
+	$(<D)/bin/python $(PIP) 'pyetcd-server[bench]'
+	$(MEASURE) scripts.bench $(BESIDE)
+	$(MEASURE) scripts.bench.failover $(BESIDE)
+	$(MEASURE) scripts.bench.clients $(BESIDE)
+	$(MEASURE) scripts.bench.aged $(BESIDE)
+	$(MEASURE) scripts.bench.fleet $(BESIDE)
+	$(MEASURE) scripts.bench.go_requests $(BESIDE)
 
 # Reports where a client library does worse than on etcd; needs root. It continues from the results in
 # build/client-faults. For the options, run `make client-faults ARGS=--help`.
-client-faults: $(WHEEL) $(DRIVERS)
-	$(INSTALLED) -m scripts.bench.failover --clients --rounds 5 --results build/client-faults \
+client-faults: $(MEASURED) $(DRIVERS)
+	$(MEASURE) scripts.bench.failover --clients --rounds 5 --results build/client-faults \
 		$(BESIDE) $(if $(ETCD_V2),--etcd-v2 $(ETCD_V2)) $(ARGS)
 
 docs: $(TOOLS)

@@ -42,7 +42,7 @@ _KUBERNETES: Final = (*_CONTAINERS, "scripts/kubernetes", "deploy/chart", "docs/
 # What only the steps that name it depend on
 _OPTIONAL: Final = (*_MANUAL, *_KUBERNETES, "tests", ".ci", ".github", "scripts/laptops")
 _CLIENTS: Final = (
-    'make etcd client-faults ETCD="$PWD/build/etcd/bin/etcd" ETCD_V2=/usr/bin/etcd'
+    'make etcd client-faults FROM_ARCHIVE=1 ETCD="$PWD/build/etcd/bin/etcd" ETCD_V2=/usr/bin/etcd'
     ' ARGS="--results $RESULTS/trials --rounds 1 {}"'
 )
 STEPS: Final = (

@@ -5,11 +5,8 @@ fleet          the CPU time, disk writes and memory that idle services with leas
 logins         the leases that services with passwords lose when small members restart
 go_requests    throughput and CPU time per request under etcd's Go client
 clients        the Python client, beside aetcd and python-etcd3
-large_lists    the CPU time and memory of large responses
-fairness       how long a large request delays other clients
-scaling        how the cost of a request grows with the data, the members and the watches
+settings       how long an application takes to load and read its settings
 sizes          the memory and disk space of keys, watches and leases
 quota          how much of their reported quota members with little memory accept
 aged           the memory, backup and restart of a member after a week of writes
-audit_cost     what the audit log costs
 """

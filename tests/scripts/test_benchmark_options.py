@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from scripts.bench import __main__ as bench
-from scripts.bench import failover, fairness, options
+from scripts.bench import failover, options
 
 ROOT = Path(__file__).parents[2]
 OWN = {"pyetcd", "raft", "scripts", "tests"}
@@ -64,7 +64,6 @@ def test_row_filter_with_capital_letters_is_case_sensitive(text, rows):
     [
         (bench, "--rows", "LeaseKeepAlive"),
         (failover, "--only", "SIGTERM"),
-        (fairness, "--only", "HashKV of 100,000 keys"),
     ],
 )
 def test_unknown_row_exits_with_a_list_of_all_rows(monkeypatch, script, option, row):
@@ -92,7 +91,7 @@ def test_relative_path_of_etcd_becomes_absolute(tmp_path, monkeypatch):
 )
 def test_invalid_etcd_binary_is_rejected(monkeypatch, capsys, path, reason):
     monkeypatch.setattr(sys, "argv", ["benchmark", "--etcd", path])
-    for script in (bench, failover, fairness):
+    for script in (bench, failover):
         with pytest.raises(SystemExit):
             script.main()
         assert reason in capsys.readouterr().err

@@ -99,8 +99,11 @@ def test_only_one_of_the_members_that_are_forced_together_serves(tmp_path: Path)
         behind.start()  # as a supervisor would, even while the forced member is down
         assert behind.wait_exit() == 1
         assert "an earlier start was refused" in behind.log
-        # Its data is intact, so it can still be part of the old cluster.
         behind.flags.remove("--force-new-cluster")
+        behind.start()
+        assert behind.wait_exit() == 1
+        # Its data is intact, so the operator can still decide to return to the old cluster.
+        (behind.data_dir / "member" / "yielded").unlink()
         for member in (behind, third):
             member.start()
         behind.wait_serving()

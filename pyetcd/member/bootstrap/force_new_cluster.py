@@ -38,9 +38,10 @@ PAUSE_SECONDS: Final = 2.0
 # data after a forced start, but it may also hang for good, which must not prevent the recovery.
 BUSY_SECONDS: Final = 60.0
 
-_HOW_TO_CHOOSE: Final = (
-    "set the flag on only one member, the one whose last entry in pyetcdctl doctor (INDEX@TERM) has"
-    " the highest term, and then the highest index"
+_WHAT_TO_DO: Final = (
+    "remove the flag from all members, and add this member to that cluster again, with an empty"
+    " data directory. To choose yourself, set the flag on only one member, the one whose last entry"
+    " in pyetcdctl doctor (INDEX@TERM) has the highest term, and then the highest index"
 )
 
 
@@ -167,6 +168,8 @@ async def require_stopped(
     previous: list[str] | None = None
     while True:
         findings = await look(urls, network, timeout_seconds=ASK_SECONDS)
+        # Running members go first. If the old cluster is alive, nobody needs to yield.
+        findings = sorted(findings, key=lambda found: not isinstance(found, RemoteCluster))
         is_patient = loop.time() < deadline
         awaited = sorted(found.url for found in findings if _must_wait(found, own, is_patient))
         if awaited == previous == []:
@@ -193,15 +196,14 @@ def _must_wait(found: Finding, own: Claim, is_patient: bool) -> bool:
             if listed is None and cluster_id == own.cluster_id:
                 raise Yielded(
                     f"--force-new-cluster: the cluster is already running at {url} without this"
-                    " member; add this member to it again, with an empty data directory, or else"
-                    f" stop that cluster and {_HOW_TO_CHOOSE}"
+                    f" member; {_WHAT_TO_DO}"
                 )
         case Failure(url, claim=Claim() as claim) if claim.cluster_id == own.cluster_id:
             if claim > own:
                 raise Yielded(
                     f"--force-new-cluster: the member at {url} is also starting with this flag, and"
                     f" takes precedence (its last entry is {claim.last_entry}, and this member's is"
-                    f" {own.last_entry}); {_HOW_TO_CHOOSE}"
+                    f" {own.last_entry}); {_WHAT_TO_DO}"
                 )
             # A member finds its own claim if it has moved to the address of another one.
             return claim != own

@@ -13,7 +13,7 @@ from pyetcd.member.bootstrap.plan import Plan, Start, plan
 from pyetcd.member.bootstrap.remote import Network
 from pyetcd.member.bootstrap.set_aside import has_snapshots, require_space, set_aside
 from pyetcd.member.bootstrap.succession import check_conflict
-from pyetcd.member.bootstrap.yielding import Yielded, check_yield, record_yield
+from pyetcd.member.bootstrap.yielding import Yielded, check_yield, forget_yield, record_yield
 from pyetcd.moved import logger_name
 from pyetcd.server.branches.revision_floor import Bump
 from pyetcd.server.cluster.membership import Member
@@ -32,6 +32,7 @@ _UNUSABLE: Final = (
     raft.Unrecoverable,
     raft.UnrecognizedLog,
     raft.DirectoryOutdated,
+    Yielded,
 )
 
 
@@ -48,13 +49,13 @@ async def open_log(
     Raises BootstrapError if the member cannot start, and RaftError or OSError if storage fails.
     """
     check_conflict(config)
-    check_yield(config)
     unusable: Exception | None = None
     repairs = config.initial_cluster_state == AUTO and files is None
     repairs = repairs and not config.force_new_cluster
     opened: tuple[raft.DiskStorage, raft.Recovered] | None = None
     if raft.DiskStorage.exists(storage, files):
         try:
+            check_yield(config)
             opened = raft.DiskStorage.open(storage, files, allow_outdated=config.force_new_cluster)
         except _UNUSABLE as error:
             if not repairs:
@@ -69,6 +70,7 @@ async def open_log(
         if config.initial_cluster_state == "new":
             _has_root_password(config)  # Reject an invalid password before anything is written.
         way = await _plan_without_data(config, storage, peers.network, hooks, unusable)
+        forget_yield(config)
         # If the new cluster was restored from a backup, the restore has already created the log.
         if config.if_backups_exist == "restore" and raft.DiskStorage.exists(storage, files):
             disk, recovered = raft.DiskStorage.open(storage, files)

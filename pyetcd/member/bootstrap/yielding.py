@@ -1,7 +1,8 @@
 """Remembers that a member has left `--force-new-cluster` to another member.
 
 A supervisor keeps restarting such a member with the flag. Without this record, the member would
-force a second cluster as soon as the first one was down for a moment.
+force a second cluster as soon as the first one was down for a moment. Nor may it start without the
+flag: several such members could revive the old cluster, and acknowledge writes that are then lost.
 """
 
 from typing import Final
@@ -23,14 +24,15 @@ def record_yield(config: Config, reason: Yielded) -> None:
 
 
 def check_yield(config: Config) -> None:
-    """Raise BootstrapError if the flag has been set ever since the member yielded."""
+    """Raise Yielded if the member has yielded since its log was created."""
     path = config.member_dir / _NAME
-    if config.is_in_memory or not path.exists():
-        return
-    if config.force_new_cluster:
-        raise BootstrapError(
-            f"an earlier start was refused ({path.read_text('utf-8', 'replace')}); to force this"
-            f" member anyway, stop that other member for good, and then delete {path} or start"
-            " once without the flag"
+    if not config.is_in_memory and path.exists():
+        raise Yielded(
+            f"an earlier start was refused ({path.read_text('utf-8', 'replace')}); to use this"
+            f" member's data anyway, stop any member that was forced for good, and delete {path}"
         )
-    remove(path)
+
+
+def forget_yield(config: Config) -> None:
+    if not config.is_in_memory:
+        remove(config.member_dir / _NAME)

@@ -108,18 +108,48 @@ async def test_refused_force_flag_works_once_the_other_member_has_stopped(tmp_pa
     assert commands_in(await start(World(), tmp_path, FORCE))
 
 
+def with_rival(url: str) -> World:
+    """Return a world in which another member is being forced, and takes precedence."""
+    world, rival = World(), Forcing("b", Claim(FLAGS.id, term=9, last_index=9, member_id=2))
+    world.answers[f"{url}/members"] = Answer(503, "", rival.page())
+    return world
+
+
 @virtual
-async def test_member_that_yielded_is_not_forced_until_it_starts_without_the_flag(tmp_path) -> None:
-    before = await start(world := World(), tmp_path)
-    rival = Forcing("b", Claim(FLAGS.id, term=9, last_index=9, member_id=2))
-    world.answers[f"{SECOND}/members"] = Answer(503, "", rival.page())
+async def test_member_that_yielded_uses_its_data_only_once_the_record_is_deleted(tmp_path) -> None:
+    before = await start(World(), tmp_path)
     with pytest.raises(BootstrapError, match="takes precedence"):
-        await start(world, tmp_path, FORCE)
-    for _ in range(2):
-        with pytest.raises(BootstrapError, match="an earlier start was refused"):
-            await start(World(), tmp_path, FORCE)
+        await start(with_rival(SECOND), tmp_path, FORCE)
+    for flags in ([FORCE], [], [FORCE]):
+        with pytest.raises(BootstrapError, match="an earlier start was refused") as refusal:
+            await start(World(), tmp_path, *flags)
+    Path(str(refusal.value).rpartition("delete ")[2]).unlink()
     assert await start(World(), tmp_path) == before
     assert commands_in(await start(World(), tmp_path, FORCE))
+
+
+@virtual
+async def test_member_that_yielded_rejoins_with_auto_and_can_then_restart(tmp_path: Path) -> None:
+    own = "--name=a", f"--initial-advertise-peer-urls={A}"
+    await start(world := World(), tmp_path, *own)
+    with pytest.raises(BootstrapError, match="takes precedence"):
+        await start(with_rival(B), tmp_path, *own, FORCE)
+    world.serve(RUNNING, B, C)
+    world.replies = {B: ["accepted"]}
+    assert await start(world, tmp_path, *own, AUTO) == []
+    assert data_in(tmp_path / "set-aside/1")
+    assert await start(World(), tmp_path, *own) == []
+
+
+@pytest.mark.parametrize(("rival", "running"), [(SECOND, THIRD), (THIRD, SECOND)])
+@virtual
+async def test_nobody_yields_while_the_old_cluster_is_running(tmp_path, rival, running) -> None:
+    before = await start(World(), tmp_path)
+    published = {member.id: member._replace(client_urls=(OWN,)) for member in FLAGS.in_order()}
+    (world := with_rival(rival)).serve(Membership(FLAGS.id, published), running)
+    with pytest.raises(BootstrapError, match="stop it first"):
+        await start(world, tmp_path, FORCE)
+    assert await start(world, tmp_path) == before
 
 
 @virtual

@@ -9,6 +9,7 @@ import ssl
 import subprocess
 import sys
 from contextlib import suppress
+from copy import deepcopy
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -380,6 +381,16 @@ def test_subchart_keeps_its_running_name_and_ignores_the_objects_of_others(
     record = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {key: "3"}}
     with existing(tmp_path, record) as flags:
         assert f"StatefulSet/{name}" in render(*flags, release="shop", chart=tmp_path)
+
+
+@pytest.mark.parametrize(("alias", "name"), [("etcd", "shop"), ("locks", "shop-etcd")])
+def test_subchart_does_not_adopt_the_cluster_of_another_alias(tmp_path, alias, name) -> None:
+    write_parent_chart(tmp_path, {"enabled": True})
+    record = deepcopy(render(release="shop")["ConfigMap/shop-scaling"])
+    record["data"]["CHART"] = alias
+    with existing(tmp_path, record) as flags:
+        objects = render(*flags, release="shop", chart=tmp_path)
+    assert objects[f"ConfigMap/{name}-scaling"]["data"]["CHART"] == "etcd"
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,8 @@ is running under. Failing that, the value `enabled`, which 1.8 rejected, shows t
   {{- range list .Release.Name $usual }}
     {{- $found := lookup "v1" "ConfigMap" $.Release.Namespace (print . "-scaling") }}
     {{- $owner := dig "metadata" "labels" "app.kubernetes.io/instance" "" $found }}
-    {{- if and (eq $owner $.Release.Name) (dig "data" "RUNNING_REPLICAS" "" $found) }}
+    {{- $alias := dig "data" "CHART" $.Chart.Name $found }}
+    {{- if and (eq $owner $.Release.Name) (eq $alias $.Chart.Name) (dig "data" "RUNNING_REPLICAS" "" $found) }}
       {{- $name = . }}
     {{- end }}
   {{- end }}

@@ -7,6 +7,7 @@ metadata:
   namespace: {{ quote $.Release.Namespace }}
   labels: { {{ include "pyetcd.labels" . }} }
 data:
+  CHART: {{ quote .Chart.Name }} # or its alias, which tells several subcharts apart
   RUNNING_REPLICAS: {{ quote .Values.replicas }}
   RUNNING_ROLLOUT: {{ include "pyetcd.rollout" . | quote }}
   ETCDCTL_ENDPOINTS: {{ include "pyetcd.clientScheme" . }}://{{ $name }}-client.{{ .Release.Namespace }}.svc:2379

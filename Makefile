@@ -19,7 +19,7 @@ CHECK_PYTHON = { $(PYTHON) -c '$(IS_SUITABLE)' 2>/dev/null || { \
 # The versions of the runtime dependencies, which the install script and the image also use
 LOCK := pyetcd/deployment/constraints.txt
 DEPENDENCIES := pyproject.toml $(wildcard $(LOCK))
-BUILD_INPUTS := $(DEPENDENCIES) setup.py $(shell find raft pyetcd scripts/compiler -type f ! -name '*.pyc*' ! -name '*.md')
+BUILD_INPUTS := build/inputs.txt
 CONSTRAINT := --constraint $(LOCK)
 PIP = -m pip --disable-pip-version-check install --quiet $(CONSTRAINT)
 BIN := .venv/bin
@@ -220,7 +220,7 @@ archive:
 	@$(PYTHON) -m scripts.archive
 
 # `make archive` always builds, to get the latest fixes of Python, whereas the tests reuse a current build.
-$(ARCHIVE): $(BUILD_INPUTS) $(wildcard scripts/archive/*.*) build/archive/python
+$(ARCHIVE): $(BUILD_INPUTS) build/archive/python
 	@$(MAKE) archive
 build/archive/python:
 
@@ -480,6 +480,13 @@ $(SEAWEEDFS):
 		echo "the tests against an S3 server need micromamba"; exit 1; }
 	micromamba create --quiet --yes --prefix $(CURDIR)/build/seaweedfs --channel conda-forge seaweedfs=4.18
 	touch $@
+
+# The checksums of the sources. Their times would not reveal a deleted file, or an edit during a build.
+SUM_INPUTS := find $(DEPENDENCIES) setup.py raft pyetcd scripts/compiler scripts/archive \
+	-type f ! -name '*.pyc*' ! -name '*.md' -exec cksum {} + | LC_ALL=C sort
+$(BUILD_INPUTS): FORCE
+	@mkdir -p $(@D) && $(SUM_INPUTS) | cmp -s - $@ || $(SUM_INPUTS) >$@
+FORCE:
 
 # pip shows the progress of a build only among all its other output.
 $(COMPILED_RUNTIME) $(CONDA_RUNTIME): $(BUILD_INPUTS)

@@ -36,9 +36,7 @@ def main() -> None:
         axes.bar_label(bars, fmt="%.1f", padding=3, fontsize=8, bbox={"color": "white", "pad": 0})
     axes.axvline(1, color="#24292f", linewidth=1, linestyle="--", label="etcd", zorder=0)
     axes.set_yticks(range(len(ROWS)), ROWS.values())
-    figure.supxlabel(
-        "Throughput as a multiple of etcd 3.7's (one member, 256 streams)", size=10
-    )
+    figure.supxlabel("Throughput as a multiple of etcd 3.7's (one member, 256 streams)", size=10)
     axes.invert_yaxis()
     axes.spines[["top", "right"]].set_visible(False)
     figure.legend(frameon=False, loc="outside upper center", ncols=3)

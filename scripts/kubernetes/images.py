@@ -15,7 +15,10 @@ OLD_COMMIT: Final = RELEASES["1.8.0"]
 
 _PAUSE_IMAGE: Final = "registry.example.com/pause:1"
 _PAUSE: Final = 'FROM scratch\nCOPY catatonit /\nENTRYPOINT ["/catatonit", "-P"]'
-_SOURCES: Final = ("Containerfile", "pyetcd", "raft", "pyproject.toml", "scripts/container.sh")
+_SOURCES: Final = (
+    *("Containerfile", "pyetcd", "raft", "pyproject.toml", "setup.py"),
+    *("scripts/compiler", "scripts/container.sh"),
+)
 
 
 def build() -> None:

@@ -41,7 +41,7 @@ class Machine:
         self.directory = directory
         self.programs = directory / "programs"
         self.programs.mkdir()
-        for name in ("make", "find", "ln", "mkdir", "rm", "touch"):
+        for name in ("make", "find", "ln", "mkdir", "rm", "sed", "uname", "touch"):
             (self.programs / name).symlink_to(shutil.which(name))
         (directory / "pyproject.toml").touch()
 
@@ -111,6 +111,24 @@ def test_installation_is_repeated_only_if_the_dependencies_have_changed(tmp_path
     command = ["make", "-s", "-f", MAKEFILE, ".venv/runtime.stamp"]
     output = subprocess.check_output(command, cwd=tmp_path, text=True)
     assert f"--constraint {LOCK}" in output if changed else output == ""
+
+
+def test_builds_are_outdated_by_the_contents_of_the_sources_and_not_by_their_times(tmp_path):
+    inputs, source = tmp_path / "build/inputs.txt", tmp_path / "raft/module.py"
+
+    def is_outdated() -> bool:
+        command = ["make", "-sf", MAKEFILE, "build/inputs.txt"]
+        subprocess.run(command, cwd=tmp_path, check=True, capture_output=True)
+        was_written = inputs.stat().st_mtime > 1
+        os.utime(inputs, (1, 1))
+        return was_written
+
+    source.parent.mkdir()
+    for text, has_changed in (("a", True), ("a", False), ("b", True)):
+        source.write_text(text)
+        assert is_outdated() == has_changed
+    source.unlink()
+    assert is_outdated()
 
 
 def test_help_lists_exactly_the_targets():

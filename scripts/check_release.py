@@ -1,8 +1,7 @@
 """Runs every check of a release that has not yet passed on this code, and prints a summary.
 
 A step's log and result are kept under a digest of the committed files and of its command, so they
-never count for other code. Run it as root in a disposable machine, because a mutant may delete the
-wrong files.
+never count for other code. Run it as root in a disposable machine, because it installs packages.
 """
 
 import argparse

@@ -26,6 +26,7 @@ jobs:
         target:
           - sim SECONDS=600
           - faults
+          - mutants
           - mutation-test ARGS="--seconds 3600 --test-seconds 60 --seed $GITHUB_RUN_NUMBER"
           - test-archive
           - test-containers

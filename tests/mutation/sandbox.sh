@@ -8,6 +8,7 @@
 # This guards against accidents only, since the command is still root, as the installer's tests require.
 set -eu
 trap 'exit 125' EXIT
+[ $$ = 1 ] || { echo "sandbox.sh must not run outside new namespaces" >&2; exit; }
 scratch=$1 file=$2
 shift 2
 

@@ -123,7 +123,9 @@ async def test_member_that_yielded_uses_its_data_only_once_the_record_is_deleted
     for flags in ([FORCE], [], [FORCE]):
         with pytest.raises(BootstrapError, match="an earlier start was refused") as refusal:
             await start(World(), tmp_path, *flags)
-    Path(str(refusal.value).rpartition("delete ")[2]).unlink()
+    record = tmp_path / "member/yielded"
+    assert str(refusal.value).endswith(f"delete {record}")
+    record.unlink()
     assert await start(World(), tmp_path) == before
     assert commands_in(await start(World(), tmp_path, FORCE))
 

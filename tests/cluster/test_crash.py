@@ -10,8 +10,8 @@ from scripts.harness.processes import OTHER_SERVER, Cluster, wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
-# Longer than `Load.wait_for_more` waits, so an election cannot stand in for a leadership transfer
-ELECTION_SECONDS = 50
+# Ample for a leadership transfer, but well below START_SECONDS, because a start can wait for it
+ELECTION_SECONDS = 10
 LONG_ELECTION = ["-election-timeout", str(ELECTION_SECONDS * 1000)]
 SHORT_ELECTION = ["-heartbeat-interval", "50", "-election-timeout", "500"]
 REQUESTS = 20

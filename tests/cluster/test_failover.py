@@ -24,7 +24,8 @@ pytestmark = [
 ]
 
 # The others wait so long for a leader that hangs. `run` fails if the writes wait that long too.
-ELECTION_SECONDS = 50
+# It must stay well below START_SECONDS, because a starting member can wait for it as well.
+ELECTION_SECONDS = 10
 
 
 def test_killed_leader_is_replaced_before_an_election_timeout() -> None:

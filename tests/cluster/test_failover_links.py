@@ -30,3 +30,5 @@ def test_cut_link_loses_no_lease_and_strands_no_client(tmp_path: Path) -> None:
     assert outcome["lost_leases"] == outcome["missed_events"] == 0
     # A stranded member fails two requests of each client.
     assert outcome["failed_requests"] < 6
+    # A watch that is closed, or silent for all 12 seconds of the fault, has no "missed" events.
+    assert outcome["watch_pause"] < 10

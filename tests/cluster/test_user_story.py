@@ -1,6 +1,8 @@
 """Requests to the members of a healthy cluster."""
 
+import json
 from collections.abc import Iterator
+from urllib.request import urlopen
 
 import pytest
 
@@ -89,6 +91,18 @@ def test_paused_follower_blocks_no_writes_and_catches_up(cluster):
         paused.cont()
     cluster.wait_agreed()
     assert paused.value("delay") == "19"
+
+
+def test_every_renewal_in_a_large_request_is_answered(tmp_path):
+    with Cluster(tmp_path, size=1) as alone:
+        (member,) = alone.members
+        lease = member.request("POST", "/v3/lease/grant", body={"TTL": 600}).json()["ID"]
+        renewals = json.dumps({"ID": lease}).encode() * 10_000
+        with urlopen(f"{member.client_url}/v3/lease/keepalive", renewals, timeout=60) as response:
+            ttls = [int(json.loads(line)["result"]["TTL"]) for line in response]
+    assert len(ttls) == 10_000
+    # A renewal that waits for the disk reports the time that the lease has left.
+    assert 500 < min(ttls) <= max(ttls) <= 600
 
 
 def test_resumed_leader_serves_no_stale_quorum_read(cluster):

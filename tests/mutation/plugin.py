@@ -37,9 +37,8 @@ class _Recorder:
         self._passed: list[str] = []
         self._coverage = Coverage(data_file=None, config_file=False, include=[self._source])
         self._coverage.set_option("run:disable_warnings", ["no-data-collected", "trace-changed"])
-        self._coverage.set_option(
-            "run:core", "ctrace"
-        )  # The default of Python 3.14 lacks contexts.
+        # The default core of Python 3.14 lacks contexts.
+        self._coverage.set_option("run:core", "ctrace")
 
     def pytest_collection_finish(self) -> None:
         self._start = time.monotonic()

@@ -46,6 +46,11 @@ def test_seed_orders_the_mutants_of_the_changed_lines_in_the_sources():
     assert sorted(first) == list(range(2, 21))
 
 
+def test_start_of_the_order_covers_several_files():
+    commit({"deploy/first.py": RULE * 30, "deploy/second.py": RULE * 30})
+    assert len({mutant.path for mutant in shuffled_mutants(["deploy"], "HEAD~", 1)[:30]}) == 2
+
+
 def test_survivors_in_modules_and_scripts_are_reported_without_failing():
     Path("deploy/save.sh").write_text("touch saved\nsync saved\n")
     done = mutate(

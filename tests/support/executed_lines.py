@@ -1,7 +1,9 @@
 """Measures work in executed lines of pyetcd, which do not depend on the speed of the machine.
 
-The count misses loops inside built-in functions and compiled modules, so mark a test that uses it
-with `@counts_lines`, which leaves it out of the runs on compiled builds.
+The count misses loops inside built-in functions, so it cannot show that a set or a dictionary is
+copied or scanned. It also misses compiled modules, so mark a test that uses it with
+`@counts_lines`, which leaves it out of the runs on compiled builds. While lines are being counted,
+coverage.py may not see them, so `make check` and `make mutation-test` can report them as untested.
 """
 
 import sys

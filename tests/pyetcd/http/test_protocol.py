@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from pyetcd.http.pipeline import Limits
 from pyetcd.http.request import Request
 from pyetcd.http.request_head import LINE_BYTES, MAX_HEADERS, Headers
+from tests.support.executed_lines import counts_lines, lines_of
 from tests.support.http import Wire, answer_with, never, request
 
 HOST = b"Host: x\r\n"
@@ -504,3 +505,9 @@ def test_date_is_updated_every_second() -> None:
 def test_tokens_of_all_connection_headers_are_combined():
     fields = ((b"connection", b"a,b"), (b"connection", b"c"))
     assert Headers(fields).connection == {b"a", b"b", b"c"}
+
+
+@counts_lines
+def test_earlier_connection_headers_are_not_read_again_for_each_one():
+    fields = tuple((b"connection", b"%x" % number) for number in range(1000))
+    assert lines_of(lambda: Headers(fields)) < 20 * lines_of(lambda: Headers(fields[:100]))

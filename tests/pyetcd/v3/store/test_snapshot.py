@@ -1,5 +1,7 @@
 """Snapshots are encoded while the store changes, and damaged ones are refused."""
 
+from itertools import pairwise
+
 import msgpack
 import pytest
 
@@ -57,10 +59,7 @@ def test_snapshot_is_complete_if_another_one_replaces_the_store() -> None:
     assert [*drawn, *chunks] == expected
 
 
-@pytest.mark.slow
-@counts_lines
-def test_store_is_restored_in_short_steps() -> None:
-    """Other requests are answered between two of them."""
+def large_snapshot() -> list[bytes]:
     store = Store()
     store.grant_lease(7, 60, now=0)
     count = 20_000
@@ -68,19 +67,26 @@ def test_store_is_restored_in_short_steps() -> None:
         # In no order, and some keys twice
         store.put(PutRequest(b"%d" % (number * 7919 % (count - 500)), b"x", lease=number % 2 * 7))
     store.delete_range(DeleteRangeRequest(b"1", b"12"))
-    chunks = list(store.capture())
-    steps = Store.restore_in_steps(iter(chunks))
-    lines = []
-    restored = None
-    while restored is None:
-        with LineCounter() as step:
-            try:
-                next(steps)
-            except StopIteration as end:
-                restored = end.value
-        lines.append(step.lines)
+    return list(store.capture())
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+def test_large_store_is_restored_unchanged() -> None:
+    chunks = large_snapshot()
+    restored = finish(Store.restore_in_steps(iter(chunks)))
     restored.check()
     assert list(restored.capture()) == chunks
+
+
+@pytest.mark.slow
+@counts_lines
+def test_store_is_restored_in_short_steps() -> None:
+    """Other requests are answered between two of them."""
+    chunks = large_snapshot()
+    with LineCounter() as counter:
+        totals = [counter.lines for _ in Store.restore_in_steps(iter(chunks))]
+    lines = [after - before for before, after in pairwise([0, *totals, counter.lines])]
     assert len(lines) > 60
     assert max(lines) < sum(lines) / 10
 

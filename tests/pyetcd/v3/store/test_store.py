@@ -339,3 +339,14 @@ def test_deletion_does_not_scan_all_leased_keys():
         store.leases.get(number).keys = leased_keys
     assert store.delete_range(DeleteRangeRequest(b"k", b"l")).deleted == 500
     assert leased_keys.mock_calls == []
+
+
+def test_large_deletion_does_not_copy_the_keys_of_a_larger_lease():
+    store = Store()
+    store.grant_lease(1, 60, now=0)
+    for number in range(1000):
+        store.put(PutRequest(b"k%03d" % number, lease=1))
+    keys = store.leases.get(1).keys
+    store.delete_range(DeleteRangeRequest(b"k", b"k300"))
+    assert store.leases.get(1).keys is keys
+    assert len(keys) == 700

@@ -1,5 +1,6 @@
 """Rules of watchers that random requests do not reach; see `test_model.py`."""
 
+import sys
 from functools import partial
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 from pyetcd.protocol.v3_errors import V3Error
 from pyetcd.v3.store import KeyChange, RangeWatcher, Store
-from pyetcd.v3.store.watchers import AT_ONCE_BYTES, LISTED_BYTES
+from pyetcd.v3.store.watchers import AT_ONCE_BYTES, LISTED_BYTES, Watchers
 from tests.support.executed_lines import counts_lines, lines_of
 
 
@@ -165,6 +166,17 @@ def test_change_does_not_visit_the_range_watchers_of_other_keys() -> None:
     assert watched < 20 * alone
     assert lines(store) < 2 * alone
     store.check()
+
+
+def test_ended_watchers_leave_no_empty_slots_for_each_change_to_scan() -> None:
+    index = Watchers()
+    watchers = [RangeWatcher(b"a", b"b", 0, lambda *_: None, lambda: None) for _ in range(1000)]
+    for watcher in watchers:
+        index.add(watcher)
+    for watcher in watchers[1:]:
+        index.remove(watcher, 1)
+    (group,) = index._groups()
+    assert sys.getsizeof(group) < 1000
 
 
 @pytest.mark.parametrize("many", [10, 1000])

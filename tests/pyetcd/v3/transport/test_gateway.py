@@ -31,7 +31,7 @@ from pyetcd.protocol.v3_errors import (
 from pyetcd.server.memory.readers import Pin
 from pyetcd.v3.transport.call import Call
 from pyetcd.v3.transport.counts import CallCounts
-from pyetcd.v3.transport.gateway import Gateway
+from pyetcd.v3.transport.gateway import _DECODER, Gateway
 from tests.pyetcd.v3.fake_services import Timers
 from tests.support.executed_lines import LineCounter, counts_lines
 from tests.support.http import Response, Wire, request
@@ -220,6 +220,11 @@ def test_gateway_does_not_convert_the_numbers_of_unknown_fields(service, timers)
     wire.send(request("POST", "/v3/kv/put", b'{"x": %b}' % (b"9" * 5000)))
     timers.run()
     assert wire.response().status == 200
+
+
+def test_gateway_leaves_fractions_unconverted():
+    """A body full of long ones would block the event loop."""
+    assert _DECODER.decode("2.47e-324") == b"2.47e-324"
 
 
 def test_large_requests_of_several_clients_are_parsed_over_several_iterations(service, timers):

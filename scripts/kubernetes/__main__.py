@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import multiprocessing
 import os
 import shutil
 import sys
@@ -36,7 +37,11 @@ def main() -> int:
         print(f"kubernetes: {reason}", file=sys.stderr)
         return 2
     if "kubeadm" in only:
-        run_control_planes()
+        # In another process, because it leaves the host's network, which the images' builds need.
+        (child := multiprocessing.get_context("fork").Process(target=run_control_planes)).start()
+        child.join()
+        if child.exitcode:
+            return 1
     if names := [name for name in chart.SCENARIOS if name in only or "chart" in only]:
         scenarios = [sys.executable, "-m", "scripts.kubernetes.chart", *names]
         os.execv(sys.executable, [sys.executable, "-m", "scripts.kubernetes.node", *scenarios])

@@ -38,8 +38,9 @@ _MANUAL: Final = ("docs", "*.md")
 _MACHINES: Final = ("scripts/machines",)
 _CONTAINERS: Final = (*_MACHINES, "scripts/containers")
 _KUBERNETES: Final = (*_CONTAINERS, "scripts/kubernetes", "deploy/chart", "docs/*/kubernetes.md")
+_COMPARISON: Final = ("scripts/bench/client_faults",)
 # What only the steps that name it depend on
-_OPTIONAL: Final = (*_MANUAL, *_KUBERNETES, "tests", ".ci", ".github", "scripts/laptops")
+_OPTIONAL: Final = (*_MANUAL, *_KUBERNETES, *_COMPARISON, "tests", ".ci", "scripts/laptops")
 _CLIENTS: Final = (
     'make etcd client-faults FROM_ARCHIVE=1 ETCD="$PWD/build/etcd/bin/etcd" ETCD_V2=/usr/bin/etcd'
     ' ARGS="--results $RESULTS/trials --rounds 1 {}"'
@@ -50,7 +51,7 @@ STEPS: Final = (
     Step(
         "sim",
         "make sim SECONDS=300 FIRST=${RESULTS##*-}",
-        (*_MANUAL, *_KUBERNETES, ".ci", ".github", "*/test_*.py", "tests/mutants"),
+        (*_MANUAL, *_KUBERNETES, *_COMPARISON, ".ci", "*/test_*.py", "tests/mutants"),
     ),
     Step("test-extended", "make test-extended"),
     Step("faults", "make faults", _OPTIONAL),
@@ -59,9 +60,14 @@ STEPS: Final = (
     Step("test-kubernetes", "make test-kubernetes", _OPTIONAL, _KUBERNETES),
     Step("test-containers", "make test-containers", _OPTIONAL, _CONTAINERS),
     Step("mutation-test", "make mutation-test", (*_MANUAL, ".ci")),
-    Step("client-faults", _CLIENTS.format("--jobs 3"), _OPTIONAL),
+    Step("client-faults", _CLIENTS.format("--jobs 3"), _OPTIONAL, (*_COMPARISON, ":!*.md")),
     # With TLS, three trials at a time would starve the clients on two cores.
-    Step("client-faults-tls", _CLIENTS.format("--jobs 2 --secure"), _OPTIONAL),
+    Step(
+        "client-faults-tls",
+        _CLIENTS.format("--jobs 2 --secure"),
+        _OPTIONAL,
+        (*_COMPARISON, ":!*.md"),
+    ),
 )
 
 

@@ -50,6 +50,15 @@ def test_watch_must_deliver_each_version_once_and_in_order(text, pause, ended, m
     assert outcome_of(reports(text), PERIOD._replace(version=4)) == expected
 
 
+@pytest.mark.parametrize(("version", "lost"), [(9, 0), (3, 0), (2, 1)])
+def test_key_must_have_a_version_for_each_acknowledged_put_and_the_final_one(version, lost):
+    text = (
+        "1 event 1, 2 request put, 3 ok put, 4 request get, 5 ok get, 6 request put, 7 failed put"
+    )
+    lines = reports(text) + reports(f"{text}, 99 request put, 99 ok put", 1)
+    assert outcome_of(lines, PERIOD._replace(version=version)).lost_writes == lost
+
+
 def test_lease_is_lost_if_either_the_client_or_the_cluster_says_so():
     lines = (
         reports("11 lease-lost, 12 lease-lost") + reports("1 leased", 1) + reports("1 leased", 2)
@@ -156,9 +165,10 @@ def test_worse_cell_is_only_reported(compare, capsys):
     assert capsys.readouterr().out.count("- Worse: ") == 2
 
 
-def test_missed_event_fails_even_if_etcd_misses_more(compare, capsys):
+@pytest.mark.parametrize("loss", ["missed_events", "lost_writes"])
+def test_lost_event_or_write_fails_even_if_etcd_loses_more(compare, capsys, loss):
     with pytest.raises(SystemExit, match="1"):
-        compare(pyetcd={"missed_events": 1}, etcd={"missed_events": 2})
+        compare(pyetcd={loss: 1}, etcd={loss: 2})
     assert "- Wrong: " in capsys.readouterr().out
     assert compare("--again", "--servers", "pyetcd", pyetcd={}) == ["pyetcd"]
 

@@ -35,7 +35,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add(
         "--clients",
         action="store_true",
-        help="print only this table, and exit with 1 if it is incomplete or an event was missed",
+        help="print only this table, and fail if it is incomplete or a write or event was lost",
     )
     add("--etcd-v2", type=etcd_program, metavar="PATH", help="etcd 3.4, for clients of the v2 API")
     add(

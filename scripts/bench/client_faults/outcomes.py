@@ -38,6 +38,8 @@ class Outcome(NamedTuple):
     # Skipped, repeated or out of order
     missed_events: int = 0
     failed_requests: int = 0
+    # A lower bound, because a failed put that was applied anyway hides a lost one
+    lost_writes: int = 0
 
 
 def outcome_of(reports: Sequence[Report], observation: Observation) -> Outcome:
@@ -47,7 +49,18 @@ def outcome_of(reports: Sequence[Report], observation: Observation) -> Outcome:
         for client in {report.client for report in reports}
     ]
     pauses, watch_pauses, *counts = zip(*outcomes, strict=True)
-    return Outcome(round(max(pauses), 2), round(max(watch_pauses), 2), *map(sum, counts))
+    total = Outcome(round(max(pauses), 2), round(max(watch_pauses), 2), *map(sum, counts))
+    return total._replace(lost_writes=_lost_writes(reports, observation))
+
+
+def _lost_writes(reports: Sequence[Report], observation: Observation) -> int:
+    """All clients of a driver write one key, whose version also counts the trial's final put."""
+    if observation.version is None:
+        return 0
+    timely = [
+        (report.kind, report.detail) for report in reports if report.time <= observation.ended
+    ]
+    return max(0, timely.count(("ok", "put")) + 1 - observation.version)
 
 
 def _client_outcome(reports: list[Report], observation: Observation) -> Outcome:

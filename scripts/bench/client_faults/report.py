@@ -20,6 +20,10 @@ RULES: Final = {
 # A client that is willing to wait for the end of the fault should not get errors instead. The
 # median ignores a write that happens to be in flight when its member is killed.
 PATIENT_RULES: Final = RULES | {"failed_requests": (median, 0)}
+VIOLATIONS: Final = {
+    "missed_events": "a watch has missed or repeated events",
+    "lost_writes": "acknowledged writes are lost",
+}
 NOT_RUN: Final = "not run"
 # More would not fit a page.
 LIBRARIES_PER_TABLE: Final = 4
@@ -77,9 +81,10 @@ def _worse(cells: Mapping[tuple[str, str], Cell]) -> list[str]:
 def violations(cells: Mapping[tuple[str, str], Cell]) -> list[str]:
     """Return a line for each broken guarantee, which neither etcd nor a busy machine excuses."""
     return [
-        f"- Wrong: {fault}, {library}: a watch has missed or repeated events"
+        f"- Wrong: {fault}, {library}: {problem}"
         for (fault, library), cell in cells.items()
-        if any(outcome.missed_events for outcome in cell.pyetcd)
+        for name, problem in VIOLATIONS.items()
+        if any(_figures(cell.pyetcd, name))
     ]
 
 

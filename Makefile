@@ -40,9 +40,7 @@ NODE := build/node/installed.stamp
 HELM := build/helm/installed.stamp
 LINTERS := build/linters/installed.stamp
 RELEASE_TOOLS := .venv/release.stamp
-VERSION = $(shell sed -n 's/^VERSION: Final = "\(.*\)"/\1/p' pyetcd/version.py)
-ARCHITECTURE = $(shell uname -m)
-ARCHIVE := dist/pyetcd-$(VERSION)-linux-$(ARCHITECTURE).tar.gz
+ARCHIVE := build/archive/built.stamp
 ARCHIVE_COPY := build/archive/tests/installed.stamp
 PYTHON_ETCD3 := build/python-etcd3/installed.stamp
 KUBERNETES := build/kubernetes/bin/kubelet
@@ -215,14 +213,14 @@ test-conda: $(CONDA_WHEEL)
 
 wheel: $(WHEEL)
 
-archive:
+archive: $(BUILD_INPUTS)
 	@$(CHECK_PYTHON)
 	@$(PYTHON) -m scripts.archive
+	@touch $(ARCHIVE)
 
 # `make archive` always builds, to get the latest fixes of Python, whereas the tests reuse a current build.
-$(ARCHIVE): $(BUILD_INPUTS) build/archive/python
+$(ARCHIVE): $(BUILD_INPUTS) $(if $(wildcard dist/pyetcd-*-linux-*.tar.gz),,FORCE)
 	@$(MAKE) archive
-build/archive/python:
 
 test-archive: $(ARCHIVE_COPY) $(TOOLS)
 	$(PYTEST) -m extended tests/deploy/test_archive.py
@@ -230,12 +228,14 @@ test-archive: $(ARCHIVE_COPY) $(TOOLS)
 
 # The archive's interpreter and modules, together with the tools that the tests need
 $(ARCHIVE_COPY): $(ARCHIVE)
-	rm -rf $(@D) && mkdir -p $(@D) && tar -xzf $(ARCHIVE) --strip-components=1 -C $(@D)
+	rm -rf $(@D) && cp -a build/archive/pyetcd-*/ $(@D)
 	cd build && archive/python/bin/python -m pip --disable-pip-version-check --python ../$(@D)/bin/python \
 		install --quiet --no-compile --no-warn-script-location pip 'pyetcd-server[dev]'
 	$(ADD_CHECKOUT)
 	touch $@
 
+VERSION = $(shell sed -n 's/^VERSION: Final = "\(.*\)"/\1/p' pyetcd/version.py)
+ARCHITECTURE = $(shell uname -m)
 ARCHITECTURES := x86_64 aarch64
 
 release: $(RELEASE_TOOLS) $(HELM)

@@ -41,7 +41,7 @@ class Machine:
         self.directory = directory
         self.programs = directory / "programs"
         self.programs.mkdir()
-        for name in ("make", "find", "ln", "mkdir", "rm", "sed", "uname", "touch"):
+        for name in ("make", "find", "ln", "mkdir", "rm", "touch"):
             (self.programs / name).symlink_to(shutil.which(name))
         (directory / "pyproject.toml").touch()
 

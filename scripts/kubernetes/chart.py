@@ -7,6 +7,7 @@ import sys
 import time
 import traceback
 from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing
 from functools import partial
 from typing import Final
@@ -28,6 +29,8 @@ SCENARIOS: Final[dict[str, Callable[[Release], None]]] = {
     "lost-quorum-5": partial(repairs.lose_quorum, replicas=5, survivors=(3, 1)),
     "restore": repairs.restore,
 }
+# Each scenario has its own namespace, and spends most of its time waiting for Kubernetes.
+_AT_ONCE: Final = 3
 
 
 def main() -> int:
@@ -36,7 +39,8 @@ def main() -> int:
     names = parser.parse_args().scenarios
     if os.environ.get("KUBECONFIG") != str(node.KUBECONFIG):
         parser.error("this runs only on the test node; use make test-kubernetes")
-    results = [passes(name) for name in names]
+    with ProcessPoolExecutor(_AT_ONCE) as pool:
+        results = list(pool.map(passes, names))
     return 0 if all(results) else 1
 
 

@@ -80,6 +80,7 @@ def test_exactly_the_revoked_certificates_stop_working_in_any_sequence(lab: Lab,
         expected.observe(colleague)
         colleague.push()
         admin.follow()
+        expected.known[admin] |= pushed  # These precede the commit that is undone.
         if way == "revert":  # After a reset, only the colleague's local ledger has the facts.
             expected.known[admin] |= expected.known[colleague]
         admin.undo(way)

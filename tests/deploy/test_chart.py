@@ -205,6 +205,7 @@ def test_secrets_are_random_and_reach_only_those_who_need_them() -> None:
     assert {secret["defaultMode"] for secret in keys} == {0o440}
     assert member["automountServiceAccountToken"] is job["automountServiceAccountToken"] is False
     assert objects["ConfigMap/etcd-scaling"]["data"] == {
+        "CHART": "pyetcd",
         "RUNNING_REPLICAS": "3",
         "RUNNING_ROLLOUT": job_variables(objects)["ROLLOUT"],
         "ETCDCTL_ENDPOINTS": "https://etcd-client.store.svc:2379",

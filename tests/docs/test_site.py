@@ -108,3 +108,15 @@ def test_link_to_a_flag_shows_its_whole_description_on_a_phone(site: str, page: 
     area = description.bounding_box()
     assert area is not None
     assert area["x"] + area["width"] <= 375
+
+
+@pytest.mark.usefixtures("site")
+def test_every_linked_page_exists() -> None:
+    """Even in strict mode, MkDocs accepts links into hidden folders, which it does not publish."""
+    targets = {
+        path.parent / link
+        for path in SITE.rglob("*.html")
+        for link in re.findall(r'<a href="(?!/)([^":#]+)["#]', path.read_text())
+    }
+    assert SITE / "reference/performance.html" in targets
+    assert [target for target in targets if not target.exists()] == []

@@ -50,6 +50,15 @@ def test_each_mutant_makes_one_change():
     ]
 
 
+def test_report_shows_only_the_changed_part_of_a_long_expression():
+    arguments = ", ".join(f"field{number}=0" for number in range(100))
+    mutants = list(python.mutants_of(Path("example.py"), f"def make(): return dict({arguments})"))
+    before, after = str(mutants[50]).split("  ->  ")
+    assert "field49=0, field50=0, field51=0" in before
+    assert "field49=0, field51=0" in after
+    assert max(len(str(mutant)) for mutant in mutants) < 300
+
+
 @pytest.mark.parametrize(
     ("expression", "results"),
     [

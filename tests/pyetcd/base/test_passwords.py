@@ -10,7 +10,7 @@ from itertools import chain, product
 import bcrypt
 import pytest
 
-from pyetcd.base.passwords import ROUNDS, Bcrypt, Requester, hash_and_requester
+from pyetcd.base.passwords import ROUNDS, Bcrypt, Requester, _Check, _Verified, hash_and_requester
 
 # etcd 3.4.23 made this hash of "secret".
 OF_ETCD = "$2a$10$CrhU86yQCctTPf7dbiN3ouLRtPqC2/ytvCHsRvm2dlTTbAov5QL6a"
@@ -57,6 +57,11 @@ def test_only_the_first_72_bytes_of_a_password_count():
 def test_malformed_hash_matches_no_password():
     for stored in ("", "secret", "$2a$10$short"):
         assert not is_right(b"secret", stored)
+
+
+def test_digest_of_a_remembered_password_cannot_be_computed_elsewhere():
+    check = _Check(b"secret", OF_ETCD, ("", ""), print)
+    assert _Verified()._digest(check) != _Verified()._digest(check)
 
 
 async def order_of(requesters: Sequence[Requester], cancelled: int | None = None) -> list[int]:

@@ -95,6 +95,15 @@ def test_report_shows_the_certificate_problems_of_either_port(faulty):
     assert report.peer_crl == "1 revoked (checksum peer)"
 
 
+def test_report_has_what_the_verdict_needs_to_name_a_cause(monkeypatch):
+    member = SimulatedCluster(1).leader
+    server = member.server
+    server.budget.machine_memory = 360_000_000
+    monkeypatch.setattr(type(server.node.core), "awaits_disk", True)
+    report = Reporter(server, list, member.metrics).report()
+    assert (report.machine_memory, report.awaits_disk) == (360_000_000, True)
+
+
 def test_report_shows_every_obstacle_to_writes_and_the_alarms_of_all_members():
     member = SimulatedCluster(1).leader
     server, stops = member.server, (serving.NO_LEADER, serving.NO_PROGRESS, serving.OVERLOADED)

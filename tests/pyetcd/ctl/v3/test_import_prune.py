@@ -83,13 +83,13 @@ def test_mistake_deletes_nothing(etcd, load, capfd, text, flags, reason):
 
 
 def test_change_that_needs_two_transactions_is_refused(etcd, load, capfd, monkeypatch):
-    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 3)
-    start = revision(etcd)
-    assert load("a: 1", "--prune") == 1
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 4)
+    start, text = revision(etcd), "a: 1\nb: 2"
+    assert load(text, "--prune") == 1
     assert "does not fit one transaction" in capfd.readouterr().err
     assert revision(etcd) == start
-    assert load("a: 1") == load("a: 1", "--prune") == 0
-    assert stored(etcd) == {"/app/a": b"1"}
+    assert load(text) == load(text, "--prune") == 0
+    assert stored(etcd) == {"/app/a": b"1", "/app/b": b"2"}
 
 
 @pytest.mark.sampled

@@ -103,7 +103,7 @@ def test_machines_without_their_source_keep_their_program(lab: Lab, kept) -> Non
 
 def test_old_folder_keeps_its_keys_and_comments_but_revives_nothing(lab: Lab) -> None:
     lab.deploy()
-    lab.set("# Why\nETCD_MAX_WALS=7")
+    lab.set("TZ=UTC\n# Why\nETCD_MAX_WALS=7")
     lab.init("client app --prefix app/")
     lab.init("client web")
     old, app = lab.state(), read_client(APP)
@@ -114,7 +114,7 @@ def test_old_folder_keeps_its_keys_and_comments_but_revives_nothing(lab: Lab) ->
     lab.load_folder(old)
     assert "init rotate" not in rebuild(lab, has_folder=True)
     lab.check_idle()
-    assert "# Why\nETCD_MAX_WALS=8\n" in (ADMIN / "shared.env").read_text()
+    assert "TZ=UTC\n# Why\nETCD_MAX_WALS=8\n" in (ADMIN / "shared.env").read_text()
     assert "WALS=7" in (CLUSTER / "before-rebuild-1/admin/shared.env").read_text()
     assert ((ADMIN / "clients.txt").read_text(), works(lab, app)) == ("web\n", False)
     lab.init("client app")
@@ -285,6 +285,8 @@ def test_mistakes_change_nothing(lab: Lab) -> None:
     lab.locks[id(lab.world.host(2))] = "another run"
     assert "apply is running on 10.0.0.2" in refused(lab)
     lab.power_off(2)
-    lab.world.host(3).files[ETC + "crl.pem"] = b"damaged"
-    assert "crl.pem is missing or damaged" in refused(lab, "rebuild-folder 10.0.0.3")
+    files = lab.world.host(3).files
+    for name in ("peer-ca.pem", "crl.pem"):
+        lab.world.host(3).files = files | {ETC + name: b"damaged"}
+        assert f"{name} is missing or damaged" in refused(lab, "rebuild-folder 10.0.0.3")
     assert "only 1 of 3 machines" in refused(lab)

@@ -32,6 +32,10 @@ class Messages(ABC, Generic[M]):
     @abstractmethod
     def close(self) -> None: ...
 
+    async def catch_up(self) -> None:
+        """Let the task that is waiting in `next` handle the messages that have already arrived."""
+        await pause()
+
     @property
     def silent_seconds(self) -> float:
         """The time since the member last gave a sign of life."""
@@ -45,6 +49,11 @@ class Messages(ABC, Generic[M]):
 
 class Duplex(Messages[M]):
     """A stream that also takes further requests, which only gRPC in an event loop offers."""
+
+    @property
+    @abstractmethod
+    def unread_count(self) -> int:
+        """The number of messages that have arrived, but that `next` has not returned yet."""
 
     @abstractmethod
     def send(self, request: "Message") -> None: ...

@@ -124,6 +124,10 @@ class _Messages(Duplex[Message]):
     def silent_seconds(self) -> float:
         return self._link.loop.time() - self._call.heard_at
 
+    @property
+    def unread_count(self) -> int:
+        return len(self._call.messages)
+
     async def next(self) -> Message | None:
         call = self._call
         if isinstance(call.error, Closed):

@@ -50,8 +50,9 @@ class Mirror:
     async def reach(self, revision: int) -> None:
         """Wait until the copy has all writes up to `revision`, or if that is 0, up to now."""
         # Ask even if the revision seems to be reached. The history may have just been replaced, as
-        # by a test fixture's reset, and the watch learns of that before this response arrives.
+        # by a test fixture's reset, and the watch's cancellation arrives before this response.
         current = await self.read_revision()
+        await self._watch.catch_up()
         seconds = _EVENT_SECONDS
         while self.revision < (revision or current):
             with suppress(TimeoutError):

@@ -65,6 +65,9 @@ class Relayed(Messages[M]):
     def close(self) -> None:
         self._source.close()
 
+    async def catch_up(self) -> None:
+        await self._source.catch_up()
+
     @property
     def silent_seconds(self) -> float:
         return self._source.silent_seconds

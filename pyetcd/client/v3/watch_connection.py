@@ -186,6 +186,11 @@ class WatchConnection:
                 raise CannotResume(f"the watch could not resume: {error}") from error
             raise
 
+    async def catch_up(self) -> None:
+        """Let the task that calls `next` handle what has arrived, unless the watch is resuming."""
+        if self._stream is not None and not self._is_resuming:
+            await self._stream.catch_up()
+
     async def _connect(self) -> Messages[WatchResponse]:
         # Without progress notifications, an idle watch would reconnect at an old revision, which
         # might have been compacted by then.

@@ -112,6 +112,13 @@ class _Watch(Messages[WatchResponse]):
     def close(self) -> None:
         self._stream.remove(self)
 
+    async def catch_up(self) -> None:
+        # The goal is fixed, because a busy stream may never run out of responses.
+        stream, goal = self._stream, self._stream.received_count
+        while stream.dispatched_count < goal and self in stream.watches:  # noqa: ASYNC110
+            await asyncio.sleep(0)  # The stream's task needs only its turn, and no more input.
+        await super().catch_up()
+
     @property
     def silent_seconds(self) -> float:
         return self._stream.silent_seconds
@@ -132,6 +139,8 @@ class _Stream:
         # Cleared while the only watch has too much unread, so that flow control holds the server
         self.has_room = asyncio.Event()
         self.has_room.set()
+        # How many responses have been taken from the connection, and passed on to their watches
+        self._taken_count = self.dispatched_count = 0
         self._endpoints = endpoints
         self._streams = streams
         self._duplex: Duplex[WatchResponse] | None = None
@@ -160,6 +169,10 @@ class _Stream:
     @property
     def silent_seconds(self) -> float:
         return 0.0 if self._duplex is None else self._duplex.silent_seconds
+
+    @property
+    def received_count(self) -> int:
+        return 0 if self._duplex is None else self._taken_count + self._duplex.unread_count
 
     async def add(self, request: WatchCreateRequest) -> Messages[WatchResponse] | None:
         """Start a watch. Return None if it needs another stream."""
@@ -225,7 +238,9 @@ class _Stream:
                 first.settle(first)
                 with running(self._check(responses)), running(self._end_if_stale(responses)):
                     while (response := await responses.next()) is not None:
+                        self._taken_count += 1
                         await self._dispatch(response)
+                        self.dispatched_count += 1
             elif first in self.watches:
                 first.settle(responses)  # A stream of the JSON gateway cannot be shared.
             else:

@@ -1,10 +1,13 @@
 """`wait_for` lets a program read its own writes from a mapping."""
 
 import asyncio
+import time
 
 import pytest
 
-from pyetcd.client import AsyncClient, Client, Closed
+from pyetcd.client import AsyncClient, Client, Closed, Put
+from pyetcd.client.async_stream import AsyncStream
+from pyetcd.client.grpc.in_loop import _Messages
 from pyetcd.client.v3.mirror import Mirror
 from tests.support.polling import until
 
@@ -70,6 +73,63 @@ async def test_revision_from_before_a_reset_does_not_count(etcd_factory):
             etcd.reset()
             await config.wait_for(etcd.client.put("config/a", value), wait_seconds=30)
             assert config == {"config/a": value}
+
+
+@pytest.fixture
+def preempted(monkeypatch):
+    """Stalls clients after each request, so that they read its response along with older input."""
+    write = AsyncStream.write
+
+    def write_and_stall(stream, data):
+        write(stream, data)
+        time.sleep(0.02)
+
+    monkeypatch.setattr(AsyncStream, "write", write_and_stall)
+    # A client that has just heard from its member sends a read without looking for input first.
+    monkeypatch.setattr(AsyncStream, "has_input", lambda _: False)
+    monkeypatch.setattr("pyetcd.client.messages._STEP_BYTES", 1000)
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio
+@pytest.mark.parametrize("kind", ["mapping", "namespace", "settings"])
+@pytest.mark.parametrize("unread_keys", [0, 8])
+async def test_response_does_not_overtake_a_reset(etcd_factory, preempted, kind, unread_keys):
+    etcd = etcd_factory()
+    async with AsyncClient(etcd.url) as client:
+        await client.put("config/a", "old")
+        if kind == "settings":
+            config = await client.settings("config/", dict)
+        else:
+            view = client.namespace("config/") if kind == "namespace" else client
+            config = await view.mapping("")
+        # The client decodes a large message in steps, between which other tasks run.
+        etcd.client.txn([], [Put(f"config/{n}", "x" * 1000) for n in range(unread_keys)])
+        etcd.reset()
+        await config.wait_for(etcd.client.put("config/a", "new"), wait_seconds=30)
+        if kind == "settings":
+            assert config.value == {"a": "new"}
+        else:
+            assert [*config.values()] == [b"new"]
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_wait_ends_on_a_stream_that_always_has_unread_messages(etcd, monkeypatch, is_lost):
+    counted = asyncio.Event()
+    monkeypatch.setattr(_Messages, "unread_count", property(lambda _: counted.set() or 1))
+    async with AsyncClient(etcd.url) as client:
+        await client.put("config/a", "1")
+        config = await client.mapping("config/")
+        waiting = asyncio.create_task(config.wait_for(wait_seconds=30))
+        await counted.wait()
+        assert not waiting.done()
+        if is_lost:
+            config._mirror._watch.close()
+        else:
+            await client.put("config/a", "1")
+        await waiting
+        assert config == {"config/a": b"1"}
 
 
 @pytest.mark.asyncio

@@ -56,17 +56,19 @@ class Job:
 
     def signal_session(self, number: int) -> None:
         """Send a signal as a terminal would, which does not reach processes that have detached."""
-        _send(self._find()[0], number)
+        _send([target for target in self._find() if target < 0], number)
 
     def _signal(self, number: int) -> bool:
         """Send a signal to all processes, and return whether there were any."""
-        groups, detached = self._find()
-        return _send(groups | detached, number)
+        return _send(self._find(), number)
 
-    def _find(self) -> tuple[set[int], set[int]]:
-        """Return the session's process groups and the other processes, as targets for `kill`."""
+    def _find(self) -> list[int]:
+        """Return the session's process groups and the other processes, as targets for `kill`.
+
+        The oldest come first, because a script that outlives its child starts its next command.
+        """
         if not os.path.exists("/proc/self/stat"):
-            return {-self.session} if self.session else set(), set()
+            return [-self.session] if self.session else []
         processes = _list_processes()
         children: dict[int, list[int]] = {}
         found = []
@@ -74,16 +76,13 @@ class Job:
             children.setdefault(parent, []).append(pid)
             if session == self.session or self._known.get(pid) == started or self._inherits(pid):
                 found.append(pid)
-        groups, detached = set(), set()
+        targets = []
         while found:
             pid = found.pop()
             _, group, session, self._known[pid] = processes[pid]
             found += children.pop(pid, [])
-            if session == self.session:
-                groups.add(-group)
-            else:
-                detached.add(pid)
-        return groups, detached
+            targets.append((int(self._known[pid]), pid, -group if session == self.session else pid))
+        return [*dict.fromkeys(target for _, _, target in sorted(targets))]
 
     def _inherits(self, pid: int) -> bool:
         return self._variable in _read(pid, "environ").split(b"\0")
@@ -107,7 +106,7 @@ def _read(pid: int, name: str) -> bytes:
     return b""
 
 
-def _send(targets: set[int], number: int) -> bool:
+def _send(targets: list[int], number: int) -> bool:
     has_reached = False
     for target in targets:
         with suppress(OSError):

@@ -3,6 +3,7 @@
 import os
 import re
 import select
+import shlex
 import signal
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.ctl.main import run
+from pyetcd.ctl.v3.watchdog import Job
 from pyetcd.testing import Server
 from scripts.harness.processes import wait_for
 
@@ -88,6 +90,24 @@ def test_program_and_its_children_are_terminated_on_loss(etcd: Server, script, o
     assert (lock.returncode, {*stdout.splitlines()}) == (1, {*output.splitlines()})
     assert b"terminating the program" in stderr
     assert b"job was lost" in stderr
+
+
+def test_no_script_starts_its_next_command_while_a_job_is_killed(monkeypatch, tmp_path):
+    kill = os.kill
+
+    def kill_and_stall(target, number):
+        kill(target, number)
+        time.sleep(0.05)
+
+    monkeypatch.setattr(os, "kill", kill_and_stall)
+    script = "echo ready; exec sleep 99"
+    for wrapper in "setsid", "setsid", "timeout 99", "timeout 99", "timeout 99":
+        script = f"{wrapper} sh -c {shlex.quote(script)}; echo next"
+    command = ["sh", "-c", script]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as program:
+        assert next_line(program) == "ready"
+        Job(f"ETCD_LOCK_KEY={tmp_path}", program.pid).kill()
+        assert program.communicate(timeout=WAIT_SECONDS)[0] == b""
 
 
 @pytest.mark.parametrize("fault", ["partition", "suspension"])

@@ -72,6 +72,9 @@ class Peer:
         self._snapshot_task: asyncio.Task[None] | None = None
         # The relay and the connection of that transfer, if it uses a tunnel.
         self._snapshot_tunnel: tuple[int, Connection] | None = None
+        # Whether that transfer is still connecting, and through which relay, if any.
+        self._is_snapshot_dialing = False
+        self._snapshot_via: Via | None = None
         self._failures = 0
         self._last_failure = ""
         self._last_level = logging.NOTSET
@@ -126,6 +129,10 @@ class Peer:
             for stream in self.channel.incoming_streams:
                 send_receipt(stream, relay_targets)
         self.route.pulse(relays)
+        is_stranded = self._is_snapshot_dialing and self._snapshot_via != self.route.via
+        if is_stranded and self._snapshot is not None:
+            # Dialing the old route would probably time out, and no data has been sent yet.
+            self._start_snapshot(self._snapshot)
 
     def spare(self, member_id: int) -> None:
         """Close the tunnels through a member, because its own messages need the link to it."""
@@ -185,8 +192,10 @@ class Peer:
 
     def send_snapshot(self, envelope: Envelope) -> None:
         """Send the snapshot for an `InstallSnapshot`, unless it is already being sent."""
-        if envelope == self._snapshot:
-            return
+        if envelope != self._snapshot:
+            self._start_snapshot(envelope)
+
+    def _start_snapshot(self, envelope: Envelope) -> None:
         if self._snapshot_task is not None:
             self._snapshot_task.cancel()
         self._snapshot = envelope
@@ -213,11 +222,16 @@ class Peer:
 
     async def _dial(self, url: str, hello: Hello) -> Connection:
         """Open a snapshot's connection along the route that messages take."""
-        if (via := self.route.via) is not None:
-            connection = await self._dial_through(via, hello)
-            self._snapshot_tunnel = via.member_id, connection
-            return connection
-        return await dial(url, hello, tls=self._local.client_tls, network=self._local.network)
+        via = self._snapshot_via = self.route.via
+        self._is_snapshot_dialing = True
+        try:
+            if via is not None:
+                connection = await self._dial_through(via, hello)
+                self._snapshot_tunnel = via.member_id, connection
+                return connection
+            return await dial(url, hello, tls=self._local.client_tls, network=self._local.network)
+        finally:
+            self._is_snapshot_dialing = False
 
     async def _dial_through(self, via: Via, hello: Hello) -> Connection:
         return await dial_through(self._local, via, hello, self._urls)

@@ -221,6 +221,40 @@ async def test_snapshot_uses_the_same_relay() -> None:
 
 
 @virtual
+async def test_snapshot_that_is_dialing_a_broken_link_moves_to_the_relay() -> None:
+    network, everyone = members()
+    a, _, c = everyone
+    a.disk.sent = [b"state"]
+    async with cluster(*everyone):
+        for count in 1, 2:
+            network.cut(BOTH_WAYS)
+            a.transport.send([install(1, 3)])
+            await asyncio.sleep(3)
+            assert (a.snapshots, c.envelopes) == ([(3, True)] * count, [install(1, 3)] * count)
+            network.cut([])
+            await asyncio.sleep(20)
+            assert not relays(everyone)
+
+
+@virtual
+async def test_snapshot_that_is_under_way_continues_when_the_route_changes(caplog) -> None:
+    caplog.set_level(logging.INFO)
+    network, everyone = members()
+    a, _, _ = everyone
+    a.disk.sent = [bytes(1_000_000)]
+    async with cluster(*everyone):
+        network.cut(BOTH_WAYS)
+        await asyncio.sleep(3)
+        network.bottlenecks = {(2, 3): memory.Bottleneck(80_000)}
+        network.cut([])
+        a.transport.send([install(1, 3)])
+        await asyncio.sleep(10)
+        assert (relays(everyone), a.snapshots) == ({}, [])
+        await asyncio.sleep(10)
+        assert (a.snapshots, caplog.text.count("sending the snapshot")) == ([(3, True)], 1)
+
+
+@virtual
 async def test_stopped_relay_closes_its_tunnels() -> None:
     network, everyone = members()
     a, b, _ = everyone

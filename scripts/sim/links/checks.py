@@ -3,7 +3,8 @@
 1. Clients that contend for a few keys see one linearizable history, and their watches miss nothing.
 2. If the case is writable, writes never pause for more than five election timeouts.
 3. After that time, the leader stays, and every member that reaches it serves every request.
-4. Any other member reports that it has no leader.
+4. Any other member reports that it has no leader. So do all followers of a leader that has
+   committed nothing in its term, because it cannot even serve reads.
 5. After the repair, all members serve, and no link is relayed.
 
 Under load, the faulty member may be left without a leader. Instead of 2 to 4, there is one rule: if
@@ -19,6 +20,7 @@ from itertools import pairwise, permutations
 from random import Random
 from typing import Final
 
+from pyetcd.server import lag_check
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.commands import GrantLease
 from raft.testing.computer import Computer
@@ -42,16 +44,12 @@ _LASTING_SECONDS: Final = 4.0
 _SLOW_LINK_SECONDS: Final = 12.0
 # How long the checks under load run, so that a queue that keeps growing makes requests fail
 _LOADED_SECONDS: Final = 25.0
-# A throttled leader must notice that it is behind, and then send its backlog before it hands over.
-_DRAIN_SECONDS: Final = 40.0
+# A throttled leader notices that it is behind (20 s), sends its backlog (30 s), and returns the
+# proposals that it has rejected (10 s). After the handover, its followers must recover (10 s).
+_DRAIN_SECONDS: Final = 70.0
 _REQUEST_SECONDS: Final = 0.5
 _THINK_SECONDS: Final = 0.25
-_FLAGS: Final = [
-    "--initial-cluster-state=new",
-    "--heartbeat-interval=100",
-    "--snapshot-catchup-entries=20",
-    *MEMBER_FLAGS,
-]
+_FLAGS: Final = ["--initial-cluster-state=new", "--heartbeat-interval=100", *MEMBER_FLAGS]
 
 
 @virtual_time
@@ -101,8 +99,12 @@ class _Run:
         )
 
     async def start(self) -> None:
+        # A short log makes a faulty member need snapshots. Behind a throttled leader, it would make
+        # the healthy ones need them too, which the links cannot carry beside the load.
+        all_lag = self._case.condition == THROTTLED and self._case.impaired == self._case.leader
+        flags = _FLAGS if all_lag else [*_FLAGS, "--snapshot-catchup-entries=20"]
         for machine in self._machines:
-            machine.listed, machine.flags = self._machines, _FLAGS
+            machine.listed, machine.flags = self._machines, flags
             machine.start()
         await self._wait(lambda: all(machine.is_voter for machine in self._machines), "start")
         _server(self._machines[0]).propose(GrantLease(LEASE_ID, 3600), lambda _: None)
@@ -168,7 +170,7 @@ class _Run:
         case, began_at = self._case, self._loop.time()
         log.info("fault: %s", case)
         slack = _SLOW_WRITES * SLOW_WRITE_SECONDS if case.condition == SLOW else 0
-        promised = PROMISED_SECONDS + slack
+        promised = PROMISED_SECONDS + slack + (0 if case.is_writable else lag_check.LIMIT_SECONDS)
         self._network.cut(case.cut)
         self._impair(hung_seconds=promised + _LASTING_SECONDS + 1)
         await asyncio.sleep(promised)
@@ -180,6 +182,8 @@ class _Run:
 
         current = self._leader()
         partners = case.partners(current.number) if current else set()
+        if current and not _has_committed(current):
+            partners = {current.number}
         stranded = {case.impaired} if current and self._cannot_catch_up(current) else set()
         partners -= stranded
         for machine in self._machines:
@@ -320,6 +324,11 @@ class _Run:
                 self._counts["proposals relayed" if was_relayed else "proposals resent"] += 1
 
         return count
+
+
+def _has_committed(leader: Machine) -> bool:
+    core = _server(leader).node.core
+    return core.log.commit_id.term == core.term
 
 
 def _server(machine: Machine) -> MemberServer:

@@ -5,6 +5,8 @@ from itertools import combinations
 
 import pytest
 
+from pyetcd.server.lag_check import LagCheck
+from pyetcd.server.leadership.handover import Handover
 from pyetcd.server.server import MemberServer
 from raft.transport.peer import Peer
 from raft.transport.resend import RESENT, Tallies
@@ -42,6 +44,20 @@ def test_clients_are_served_or_get_a_no_leader_error(case: Case) -> None:
     assert 0 < check(case) <= 16
 
 
+# Member 0 is cut off, and the new leader's only follower has a full disk.
+NO_FIRST_COMMIT = Case(3, frozenset([(0, 1), (1, 0), (2, 0)]), 0, FULL, impaired=1)
+
+
+def test_followers_report_no_leader_if_a_new_one_can_commit_nothing() -> None:
+    assert check(NO_FIRST_COMMIT) == 0
+
+
+def test_checks_fail_if_followers_claim_a_leader_that_serves_nothing(monkeypatch) -> None:
+    monkeypatch.setattr(LagCheck, "check", lambda _: None)
+    with pytest.raises(AssertionError, match="1: has_leader=True"):
+        check(NO_FIRST_COMMIT)
+
+
 def test_history_is_checked_while_members_relay_resend_and_compact() -> None:
     counts: Counter[str] = Counter()
     assert 0 < check(CUT_LINK, counts=counts) <= PROMISED_SECONDS
@@ -59,13 +75,20 @@ def test_history_is_checked_through_crashes_and_a_slow_link() -> None:
     assert counts["slow links with a backlog"] == 1
 
 
+@pytest.mark.extended
+@pytest.mark.parametrize("condition", [FULL, HUNG])
+def test_cases_in_which_a_disk_breaks_the_quorum(condition: str) -> None:
+    """They are so few that the sample of `make sim` rarely includes one."""
+    cases = [case for case in all_cases() if case.condition == condition and case.leader == 0]
+    assert {check(case) for case in cases if not case.is_writable} == {0}
+
+
 RELAYED_SNAPSHOT = CUT_LINK._replace(condition=STALE, impaired=2, capacity=SEPARATE)
+THROTTLED_LEADER = Case(3, frozenset(), 0, THROTTLED, 0, capacity=SHARED)
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(
-    "case", [RELAYED_SNAPSHOT, Case(3, frozenset(), 0, THROTTLED, 0, capacity=SHARED)], ids=str
-)
+@pytest.mark.parametrize("case", [RELAYED_SNAPSHOT, THROTTLED_LEADER], ids=str)
 def test_writes_continue_if_the_others_can_carry_the_load(case: Case) -> None:
     assert check(case) > 0
 
@@ -75,6 +98,13 @@ def test_checks_fail_if_a_relayed_snapshot_overloads_the_quorum(monkeypatch) -> 
     monkeypatch.setattr(Peer, "spare", lambda peer, member_id: peer.route.spare(member_id))
     with pytest.raises(AssertionError, match="has not served"):
         check(RELAYED_SNAPSHOT)
+
+
+@pytest.mark.extended
+def test_checks_fail_if_a_throttled_leader_stays(monkeypatch) -> None:
+    monkeypatch.setattr(Handover, "check_lag", lambda *_, is_overdue: None)
+    with pytest.raises(AssertionError, match="has not served"):
+        check(THROTTLED_LEADER)
 
 
 def test_cases_cover_all_patterns() -> None:

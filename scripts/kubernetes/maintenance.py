@@ -63,7 +63,7 @@ def upgrade(release: Release) -> None:
         assert release.pod_ids() == pods, "the new chart alone has restarted a member"
         release.upgrade(image=IMAGE, env={"NOTE": _AWKWARD_TEXT})
         assert release.in_pod("printenv NOTE") == _AWKWARD_TEXT + "\n"
-        release.upgrade("helm rollback etcd 1 --wait --timeout 15m")
+        release.upgrade("helm rollback etcd 1 --wait=legacy --timeout 15m")
     assert release.get("pod etcd-0", ".spec.containers[0].image") == OLD_IMAGE
     assert identities() == before
 
@@ -76,11 +76,11 @@ def scale(release: Release) -> None:
     assert release.pod_ids() == pods, "a member has lost its pod"
     with release.without_outage():
         release.edit(replicas=5)
-        release.expect_error(f"{UPGRADE} --timeout 60s", "resource StatefulSet")
+        release.expect_error(f"{UPGRADE} --timeout 60s", "FAILED: context deadline exceeded")
         release.upgrade(disruptionBudget=False)
     release.upgrade(replicas=1)
     # Two of the volumes now hold the data of removed members.
-    release.upgrade("helm rollback etcd 1 --wait --timeout 15m", replicas=3)
+    release.upgrade("helm rollback etcd 1 --wait=legacy --timeout 15m", replicas=3)
 
 
 def change_credentials(release: Release) -> None:
@@ -120,7 +120,7 @@ def deploy_as_subchart(release: Release) -> None:
         echo {shlex.quote(section("As a subchart")[0])} >> shop/Chart.yaml
         helm dependency build shop""")
     command = """(echo etcd:; sed 's/^/  /' etcd.yaml) > shop.yaml
-        helm upgrade --install shop shop -f shop.yaml --wait --timeout 15m"""
+        helm upgrade --install shop shop -f shop.yaml --wait=legacy --timeout 15m"""
     release.install(
         command,
         enabled=True,

@@ -21,8 +21,6 @@ from scripts.kubernetes.api import wait_for
 from scripts.kubernetes.host import ROOT
 from scripts.kubernetes.writer import PREFIX, Writer
 
-UPGRADE: Final = "helm upgrade --install etcd deploy/chart -f etcd.yaml --wait --timeout 15m"
-
 _MEMBERS: Final = "-l app.kubernetes.io/component=member"
 _COMMAND_SECONDS: Final = 1200
 # Far longer than an election, but shorter than a lost quorum, which lasts until DNS has caught up
@@ -33,6 +31,9 @@ def section(title: str) -> list[str]:
     """Return the code blocks under a heading of the manual."""
     text = manual_page("kubernetes.md").split(f"# {title}\n")[1].partition("\n#")[0]
     return [block.text for block in blocks(text)]
+
+
+UPGRADE: Final = section("Install on Kubernetes with Helm")[1].splitlines()[0]
 
 
 class Release:

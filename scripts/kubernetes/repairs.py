@@ -23,8 +23,11 @@ def upgrade_while_down(release: Release) -> None:
     release.install()
     with release.without_outage():
         # A setting breaks the last pod, and reverting it is allowed.
-        release.run(f"{_WITHOUT_WAITING} --set env.ETCD_HEARTBEAT_INTERVAL=never")
-        _wait_for_crash(release, "etcd-2")
+        mistake = "--set env.ETCD_HEARTBEAT_INTERVAL=never"
+        release.run(f"{_WITHOUT_WAITING} {mistake}")
+        _wait_for_crash_loop(release, "etcd-2")
+        # Helm must not give up on such a pod, because that of a removed member looks the same.
+        release.expect_error(f"{UPGRADE} {mistake} --no-hooks --timeout 15s", "deadline")
         release.upgrade()
 
         # Only the first pod runs out of memory.
@@ -138,6 +141,13 @@ def _restore_earlier_time(release: Release) -> None:
         kubectl delete pod restore""")
     release.upgrade(f"{UPGRADE} --no-hooks")
     assert not release.in_pod("etcdctl get mistake")
+
+
+def _wait_for_crash_loop(release: Release, pod: str) -> None:
+    """Wait until Kubernetes leaves the pod alone for at least 40 seconds."""
+    path = ".status.containerStatuses[0].state.waiting.message"
+    is_long = re.compile(r"back-off (40s|\dm)").search
+    wait_for(lambda: is_long(release.get(f"pod {pod} --ignore-not-found", path)), "a crash loop")
 
 
 def _wait_for_crash(release: Release, pod: str) -> None:

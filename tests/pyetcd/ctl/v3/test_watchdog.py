@@ -111,6 +111,16 @@ def test_signals_reach_exactly_the_processes_of_the_job(machine):
         assert machine.received(SIGINT) == ([SESSION, 20] if session == SESSION else [SESSION])
 
 
+@pytest.mark.parametrize("number", [SIGINT, SIGTERM, SIGKILL])
+def test_parent_is_signalled_before_its_child_even_with_a_higher_id(machine, number):
+    machine.processes[20] = Process(30, 20, SESSION, started=100)
+    machine.processes[30] = Process(SESSION, 30, SESSION, started=99)
+    job = watchdog.Job(VARIABLE, SESSION)
+    job.signal_session(SIGINT)
+    job.terminate(0)
+    assert [pid for pid, sent, _ in machine.signals if sent == number] == [SESSION, 30, 20]
+
+
 def test_orphan_is_killed_but_not_a_process_that_reuses_an_id(machine):
     machine.processes |= {20: Process(SESSION), 21: Process(SESSION)}
     job = watchdog.Job(VARIABLE, SESSION)

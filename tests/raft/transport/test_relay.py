@@ -236,6 +236,24 @@ async def test_snapshot_that_is_dialing_a_broken_link_moves_to_the_relay() -> No
             assert not relays(everyone)
 
 
+@pytest.mark.parametrize("relay", ["distant", "lost"])
+@virtual
+async def test_snapshot_keeps_dialing_a_relay_only_while_messages_use_it(relay: str) -> None:
+    network, everyone = members()
+    a, _, c = everyone
+    a.disk.sent = [b"state"]
+    async with cluster(*everyone):
+        network.cut(BOTH_WAYS)
+        await asyncio.sleep(3)
+        if relay == "distant":
+            network.delay_seconds = (0.15, 0.15)
+        else:
+            network.cut([(1, 2), (2, 1)])
+        a.transport.send([install(1, 3)])
+        await asyncio.sleep(8)
+        assert (a.snapshots, c.envelopes) == ([(3, True)], [install(1, 3)])
+
+
 @virtual
 async def test_snapshot_that_is_under_way_continues_when_the_route_changes(caplog) -> None:
     caplog.set_level(logging.INFO)

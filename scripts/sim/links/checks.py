@@ -20,7 +20,6 @@ from itertools import pairwise, permutations
 from random import Random
 from typing import Final
 
-from pyetcd.server import lag_check
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.commands import GrantLease
 from raft.testing.computer import Computer
@@ -38,6 +37,8 @@ PROMISED_SECONDS: Final = 5.0
 SLOW_WRITE_SECONDS: Final = 2.2
 # A quorum that needs a slow disk waits for it in an election, and in the writes before and after.
 _SLOW_WRITES: Final = 5
+# The extra time in which followers must notice that their leader serves nothing
+_LAG_SECONDS: Final = 5.0
 # How long the checks of a lasting fault run. A stream that nothing replaces times out within it.
 _LASTING_SECONDS: Final = 4.0
 # Long enough for a member behind a slow link to notice that it cannot keep up
@@ -170,7 +171,7 @@ class _Run:
         case, began_at = self._case, self._loop.time()
         log.info("fault: %s", case)
         slack = _SLOW_WRITES * SLOW_WRITE_SECONDS if case.condition == SLOW else 0
-        promised = PROMISED_SECONDS + slack + (0 if case.is_writable else lag_check.LIMIT_SECONDS)
+        promised = PROMISED_SECONDS + slack
         self._network.cut(case.cut)
         self._impair(hung_seconds=promised + _LASTING_SECONDS + 1)
         await asyncio.sleep(promised)
@@ -182,7 +183,8 @@ class _Run:
 
         current = self._leader()
         partners = case.partners(current.number) if current else set()
-        if current and not _has_committed(current):
+        if current and not case.is_writable and not _has_committed(current):
+            await asyncio.sleep(_LAG_SECONDS)
             partners = {current.number}
         stranded = {case.impaired} if current and self._cannot_catch_up(current) else set()
         partners -= stranded

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from pyetcd.base.system.logs import PACKAGES
-from pyetcd.base.system.process import raise_descriptor_limit
+from pyetcd.base.system.process import STOP_SIGNALS, raise_descriptor_limit
 from pyetcd.base.system.side_thread import SAVING_THREAD
 from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster
@@ -38,6 +38,12 @@ gc.set_threshold(50_000)
 
 # Each reserved port holds a descriptor until the run ends, and macOS allows only 256 by default.
 raise_descriptor_limit()
+
+# Windows has no SIGHUP or SIGPIPE.
+_HANDLED_SIGNALS = [
+    *STOP_SIGNALS,
+    *(signum for signum in signal.Signals if signum.name in ("SIGHUP", "SIGPIPE")),
+]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -92,6 +98,16 @@ def restored_log_levels() -> Iterator[None]:
     for logger, level in levels.items():
         if logger.level != level:
             logger.setLevel(level)
+
+
+@pytest.fixture(autouse=True)
+def restored_signal_handlers() -> Iterator[None]:
+    """Remove the handlers that a command leaves behind when a test runs it in this process."""
+    handlers = {signum: signal.getsignal(signum) for signum in _HANDLED_SIGNALS}
+    yield
+    for signum, handler in handlers.items():
+        if signal.getsignal(signum) is not handler:
+            signal.signal(signum, handler)
 
 
 @pytest.fixture(autouse=True)

@@ -42,12 +42,9 @@ ANY_PORTS = [
 
 
 @pytest.fixture(autouse=True)
-def process_as_before() -> Iterator[None]:
-    """Restore what `run` changes in this process."""
-    handlers = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)}
+def unfrozen_objects() -> Iterator[None]:
+    """Return the objects that `run` has frozen to the garbage collector."""
     yield
-    for signum, handler in handlers.items():
-        signal.signal(signum, handler)
     gc.unfreeze()
 
 

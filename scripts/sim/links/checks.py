@@ -22,6 +22,7 @@ from typing import Final
 
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.commands import GrantLease
+from raft.sim.disk import PowerLoss
 from raft.testing.computer import Computer
 from raft.testing.network import Bottleneck, MemoryNetwork
 from raft.testing.virtual_time import virtual_time
@@ -121,6 +122,8 @@ class _Run:
         for machine in self._machines:
             await machine.kill()
         errors = [error for machine in self._machines for error in machine.errors] + self._errors
+        # A killed member still runs its cleanup code here, which its disk refuses with PowerLoss.
+        errors = [error for error in errors if not isinstance(error, PowerLoss)]
         if errors:
             raise AssertionError(f"{type(errors[0]).__name__}: {errors[0]}") from errors[0]
 

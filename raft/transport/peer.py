@@ -209,7 +209,7 @@ class Peer:
         try:
             if self.url is None:
                 raise OSError("it has no known URL")
-            await send_snapshot(self._local, self.url, envelope, meta, self._dial)
+            await send_snapshot(self._local, self.url, envelope, meta, self._dial, self.channel)
             delivered = True
             log.info("%s has the snapshot at index %d", show_id(self.peer_id), meta.index)
         except Exception as error:

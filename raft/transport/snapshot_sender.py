@@ -11,10 +11,12 @@ from typing import Final
 
 from raft.codec import encode_envelopes
 from raft.messages import Envelope
+from raft.transport.channel import Channel
 from raft.transport.connection import Connection, limit
 from raft.transport.dialing import step_timeout
 from raft.transport.handshake import Hello
 from raft.transport.settings import Local
+from raft.transport.stream import PeerStream
 from raft.types import SnapshotMeta
 
 # The frame size. After each frame, the sender waits for the write buffer to drain.
@@ -27,10 +29,12 @@ async def send_snapshot(
     envelope: Envelope,
     meta: SnapshotMeta,
     dial: Callable[[str, Hello], Awaitable[Connection]],
+    channel: Channel,
 ) -> None:
     """Send a snapshot and its InstallSnapshot message to the peer at `url`, connecting by `dial`.
 
-    Raises RaftError or OSError if the snapshot was not delivered.
+    `channel` carries the other messages to that peer. Raises RaftError or OSError unless the peer
+    confirms the snapshot.
     """
     tuning, peer_id = local.tuning, envelope.recipient
     hello = local.hello(peer_id, snapshot=encode_envelopes([envelope]))
@@ -54,11 +58,30 @@ async def send_snapshot(
             if isinstance(chunks, Generator):
                 thread.submit(chunks.close)
         async with limit(tuning.commit_seconds, "wait for the response"):
-            await connection.read_answer(peer_id=peer_id, url=url)
+            answer = connection.read_answer(peer_id=peer_id, url=url)
+            await _await_answer(answer, channel.outgoing, tuning.stall_seconds)
     finally:
         thread.shutdown(wait=False)
         if connection is not None:
             connection.close()
+
+
+async def _await_answer(
+    answer: Awaitable[None], stream: PeerStream | None, stall_seconds: float
+) -> None:
+    """Wait for `answer`, but for only `stall_seconds` once the stream of messages is lost.
+
+    The snapshot's connection has no keepalives, so only that stream reveals a power failure or a
+    broken link. A peer that receives the whole snapshot installs it even if nobody waits.
+    """
+    task = asyncio.ensure_future(answer)
+    try:
+        if stream is not None:
+            await asyncio.wait([task, stream.lost], return_when=asyncio.FIRST_COMPLETED)
+        async with limit(stall_seconds, "wait for the response"):
+            await task
+    finally:
+        task.cancel()
 
 
 async def _write(connection: Connection, chunk: bytes, stall_seconds: float) -> None:

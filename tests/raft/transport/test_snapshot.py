@@ -7,6 +7,7 @@ import pytest
 
 from raft.codec import encode_envelopes, unpack
 from raft.errors import CorruptRecord
+from raft.transport import Tuning
 from raft.transport.handshake import ACCEPTED, REJECTED, UNAVAILABLE
 from raft.types import Configuration, SnapshotMeta
 from tests.raft.transport.conftest import Run
@@ -25,6 +26,7 @@ from tests.raft.transport.members import (
     read_answer,
     read_frame,
     read_hello,
+    shared_network,
     stranger,
 )
 from tests.support.polling import time_limit, until
@@ -211,6 +213,71 @@ def test_snapshot_to_an_unreachable_peer_is_reported(run: Run) -> None:
             assert "no progress for 0.05 s" in a.transport._peers[4].channel._last_complaint
 
     run(scenario())
+
+
+async def send_to_slow_disk(sender: Member, recipient: Member, seconds: float) -> None:
+    """Send a snapshot, and return once the recipient has begun a commit that takes this long."""
+    loop, write = asyncio.get_running_loop(), recipient.disk.write
+    written = asyncio.Event()
+
+    def write_and_slow_down(data: bytes) -> None:
+        write(data)
+        recipient.disk.write, loop.thread_seconds = write, seconds
+        written.set()
+
+    recipient.disk.write = write_and_slow_down
+    sender.transport.send([install(sender.member_id, recipient.member_id)])
+    await written.wait()
+    await asyncio.sleep(0.1)
+    del loop.thread_seconds
+
+
+@virtual
+async def test_sender_soon_gives_up_on_a_recipient_that_lost_power_while_committing() -> None:
+    a, b = Member(1, tuning=Tuning()), Member(2, tuning=Tuning())
+    async with cluster(a, b):
+        for count in 1, 2:
+            await send_to_slow_disk(a, b, 1)
+            shared_network().disconnect(2, silently=True)
+            await b.transport.stop()
+            await b.restart()
+            b.add(a)
+            await asyncio.sleep(17)
+            assert a.snapshots[-1:] == [(2, False)]
+            a.transport.send([install(1, 2)])
+            await asyncio.sleep(1)
+            assert a.snapshots == [(2, False), (2, True)] * count
+
+
+@pytest.mark.parametrize(
+    ("outage_seconds", "commit_seconds", "is_confirmed"),
+    [(0, 100, True), (0, 130, False), (8, 12, True), (8, 30, False)],
+)
+@virtual
+async def test_slow_disk_commits_the_snapshot_even_if_the_sender_stops_waiting(
+    outage_seconds, commit_seconds, is_confirmed
+) -> None:
+    a, b = Member(1, tuning=Tuning()), Member(2, tuning=Tuning())
+    async with cluster(a, b):
+        await send_to_slow_disk(a, b, commit_seconds)
+        shared_network().cut([(1, 2)])
+        await asyncio.sleep(outage_seconds)
+        shared_network().cut([])
+        await asyncio.sleep(commit_seconds)
+        assert (a.snapshots, b.envelopes) == ([(2, is_confirmed)], [install(1, 2)])
+
+
+@virtual
+async def test_sender_soon_gives_up_if_the_link_broke_before_the_last_frame() -> None:
+    a, b = Member(1, tuning=Tuning()), Member(2, tuning=Tuning())
+    a.disk.sent = [b"piece"] * 10
+    asyncio.get_running_loop().thread_seconds = 1
+    async with cluster(a, b):
+        a.transport.send([install(1, 2)])
+        await asyncio.sleep(2)
+        shared_network().cut([(1, 2)])
+        await asyncio.sleep(25)
+        assert a.snapshots == [(2, False)]
 
 
 @virtual

@@ -197,6 +197,7 @@ class Years:
             await self._settle()
         for machine in others:
             await machine.wipe()
+        self._note_files()
         await site.start("--force-new-cluster", only=[survivor])
         survivor.flags = site.flags
         await self._begin_branch(content)
@@ -270,6 +271,10 @@ class Years:
 
     async def _settle(self) -> None:
         await self.site.back_up()
+        self._note_files()
+
+    def _note_files(self) -> None:
+        """Attribute the new full backups to the current branch. Call this before a branch ends."""
         known = {name for branch in self.branches for name in branch.files}
         self.branch.files |= {path.name for path in self.site.location.glob("*.db")} - known
 

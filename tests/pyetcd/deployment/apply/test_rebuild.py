@@ -164,6 +164,22 @@ def test_copy_from_any_stage_of_a_rotation_catches_up(
     assert (ADMIN / "ca.pem").read_text().count("BEGIN") == 1
 
 
+@pytest.mark.parametrize("address", ["10.0.0.1", "10.0.0.2", "10.0.0.3"])
+def test_old_copy_gives_up_a_ca_that_one_member_has_left(lab: Lab, address: str) -> None:
+    lab.deploy()
+    old, switched = lab.state(), []
+    lab.init("rotate")
+    lab.apply()
+    for name in ("node1", "node2", "node3"):
+        lab.when(f"after confirm {name}", lambda: switched.append(lab.state()))
+    lab.apply("--finish-rotation")
+    lab.observer = lambda _: None
+    lab.load(switched[0]._replace(files=old.files))
+    assert (ADMIN / "ca-key.pem").exists()
+    assert "init rotate" in rebuild(lab, f"rebuild-folder {address}", has_folder=True)
+    assert not (ADMIN / "ca-key.pem").exists()
+
+
 @company.needs_openssl
 def test_company_ca_is_replaced_but_other_cas_and_supplied_certificates_stay(lab: Lab) -> None:
     lab.init(members(1))

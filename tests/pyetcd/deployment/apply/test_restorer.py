@@ -148,6 +148,7 @@ def test_after_the_trial_only_the_new_changes_are_fetched(
     assert {*restorer.fetched} == {*late.changes} - {*early.changes}
 
 
+@pytest.mark.parametrize("restorer", MIXES, indirect=True)
 def test_newer_backup_is_fetched_if_the_tested_one_would_lose_writes(
     restorer: Restorer, backups: Backups
 ) -> None:

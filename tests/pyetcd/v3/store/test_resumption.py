@@ -148,6 +148,14 @@ def test_first_revision_is_delivered_whole(state: V3State, housekeeping) -> None
     assert not resumes(store, b"a", b"b", start - 1)
 
 
+def test_watch_of_deletions_sees_a_key_that_its_first_revision_recreated(state: V3State) -> None:
+    store = state.store
+    put(store, b"a")
+    start = transact(store, DeleteRangeRequest(b"a", b"\0"), PutRequest(b"a"))
+    store.compact(put(store, b"busy"), is_automatic=True)
+    assert batches(store, b"a", b"", start, puts=False) == [[(b"a", 0)]]
+
+
 def test_key_that_changed_twice_in_the_first_revision_loses_no_event(state, housekeeping) -> None:
     store = state.store
     put(store, b"a")

@@ -47,11 +47,12 @@ class Machine:
     def create(self) -> None:
         """Start to boot from a new disk, on which pyetcd is not installed."""
         self.power_off()
+        # Without xino, a directory gets a new inode number when it leaves the cache, and tar fails.
         _on_host(
             f"""! mountpoint -q "$0" || umount --recursive "$0"
             mkdir -p "$0"; mount -t tmpfs -o size={_DISK_SIZE} disk "$0"; cd "$0"
             mkdir lower upper work root; mount --bind "$1" lower
-            mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work overlay root""",
+            mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work,xino=on overlay root""",
             self._disk,
             image.SYSTEM,
         )

@@ -15,6 +15,9 @@ from scripts.laptops.packages import DEPENDENCIES, LOCK, ROOT, pip
 
 _WINE: Final = Path("/usr/lib/wine/wine64")
 _SERVER: Final = _WINE.with_name("wineserver")
+# It reserves the addresses that Windows programs need. Without it, a program fails to start
+# whenever Linux happens to place the heap there.
+_PRELOADER: Final = _WINE.with_name("wine64-preloader")
 _HOME: Final = ROOT / "build/wine"
 _PYTHON: Final = _HOME / "python"
 # Python 3.12 calls two functions that Wine 8 lacks: VariantToString and CopyFile2.
@@ -34,8 +37,11 @@ _ENVIRONMENT: Final = {
 @contextmanager
 def session() -> Iterator[None]:
     """Keep Wine running during the block, and then kill whatever runs in our prefix."""
-    if not _WINE.exists() or not shutil.which("micromamba"):
-        sys.exit("this needs micromamba and Wine: apt-get install --no-install-recommends wine64")
+    if not (_WINE.exists() and _PRELOADER.exists() and shutil.which("micromamba")):
+        sys.exit(
+            "this needs micromamba and Wine: "
+            "apt-get install --no-install-recommends wine64 wine64-preloader"
+        )
     _HOME.mkdir(parents=True, exist_ok=True)
     # Not in the checkout, where setuptools would follow the prefix's link to the root directory.
     prefix = TemporaryDirectory(prefix="wine-prefix-", ignore_cleanup_errors=True)

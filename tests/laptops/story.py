@@ -1,6 +1,7 @@
 """What a new user does on a laptop. Nothing here depends on the system or on its speed."""
 
 import asyncio
+import ctypes
 import shutil
 import subprocess
 import sys
@@ -16,6 +17,7 @@ import pytest
 import raft
 from pyetcd import embed
 from pyetcd.client import AsyncClient, Client, ClientError, tls_context
+from pyetcd.playground.cluster import Cluster
 from pyetcd.playground.layout import NAMES, Ports, data_path, is_in_use, log_path, url
 from pyetcd.testing.certificates import certificates
 from pyetcd.testing.network import Port
@@ -28,6 +30,18 @@ VALUE = b"a\nb\r\nc\x1a\xff"
 # These are below the ports that other tests use.
 PORTS = Ports(5579)
 SECONDS = 300
+# If a process is killed during `select`, Wine can keep its ports open until Wine itself exits.
+KILL_FREES_PORTS = sys.platform != "win32" or not hasattr(ctypes.windll.ntdll, "wine_get_version")
+
+
+class MovedPorts(Ports):
+    """The members listen on other ports, but their peers reach them at the same URLs."""
+
+    def client(self, name: str) -> int:
+        return super().client(name) + 10
+
+    def advertised_peer(self, name: str) -> int:
+        return Ports(self.base).advertised_peer(name)
 
 
 @pytest.fixture(autouse=True)
@@ -35,6 +49,15 @@ def awkward_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     directory = tmp_path / "Zoë's 文件"
     directory.mkdir()
     monkeypatch.chdir(directory)
+
+
+@pytest.fixture
+def long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    # Under Wine on a busy machine, a single message can take seconds.
+    monkeypatch.setenv("ETCD_HEARTBEAT_INTERVAL", "500")
+    monkeypatch.setenv("ETCD_ELECTION_TIMEOUT", "5000")
+    for name in ("ETCDCTL_DIAL_TIMEOUT", "ETCDCTL_COMMAND_TIMEOUT"):
+        monkeypatch.setenv(name, "60s")
 
 
 def installed(program: str) -> str:
@@ -59,40 +82,60 @@ def eventually(attempt: Callable[[], T]) -> T:
         time.sleep(0.2)
 
 
-def has_stopped(name: str) -> bool:
+def is_closing(port: int) -> bool:
+    """Return whether the system has yet to close this port of a killed process."""
+    return KILL_FREES_PORTS and is_in_use(port)
+
+
+def is_unlocked(name: str) -> bool:
     storage = raft.StorageConfig(data_path(name))
     try:
         with raft.lock_storage(storage):
-            return not is_in_use(PORTS.client(name)) and not is_in_use(PORTS.real_peer(name))
+            return True
     except raft.RaftError:
         return False
+
+
+def has_stopped(name: str) -> bool:
+    ports = PORTS.client(name), PORTS.real_peer(name)
+    return is_unlocked(name) and not any(map(is_closing, ports))
 
 
 @contextmanager
 def playground() -> Iterator[None]:
     command = [installed("pyetcd"), "playground", f"--base-port={PORTS.base}"]
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(
+        command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+    ) as process:
         try:
-            assert any(b"Press Ctrl-C" in line for line in process.stdout)
+            printed = ""
+            while "Press Ctrl-C" not in printed:
+                line = process.stdout.readline()
+                assert line, f"the playground exited with {process.wait(SECONDS)}:\n{printed}"
+                printed += line.decode(errors="replace")
             yield
         finally:
             process.kill()
-            for log in map(log_path, NAMES):
+            for log in filter(Path.exists, map(log_path, NAMES)):
                 sys.stdout.write(log.read_text("utf-8")[-3000:])  # shown after a failure
-    eventually(lambda: all(map(has_stopped, NAMES)) and not is_in_use(PORTS.ui))
+    eventually(lambda: all(map(has_stopped, NAMES)) and not is_closing(PORTS.ui))
 
 
-def read(name: str) -> bytes:
-    with Client(url(PORTS.client(name)), timeout_seconds=60) as client:
-        return eventually(lambda: client.get_value("key"))
+def request(port: int, action: Callable[[Client], T]) -> T:
+    with Client(url(port), timeout_seconds=60) as client:
+        return eventually(lambda: action(client))
 
 
-def test_write_survives_a_killed_member_and_a_restart_of_all(monkeypatch) -> None:
-    # Under Wine on a busy machine, a single message can take seconds.
-    monkeypatch.setenv("ETCD_HEARTBEAT_INTERVAL", "500")
-    monkeypatch.setenv("ETCD_ELECTION_TIMEOUT", "5000")
-    for name in ("ETCDCTL_DIAL_TIMEOUT", "ETCDCTL_COMMAND_TIMEOUT"):
-        monkeypatch.setenv(name, "60s")
+def write(ports: Ports) -> None:
+    request(ports.client("infra0"), lambda client: client.put("key", VALUE))
+
+
+def read_everywhere(ports: Ports) -> list[bytes]:
+    return [request(ports.client(name), lambda client: client.get_value("key")) for name in NAMES]
+
+
+@pytest.mark.usefixtures("long_timeouts")
+def test_write_survives_a_killed_member_of_the_playground() -> None:
     first, second, _ = (f"--endpoints={url(PORTS.client(name))}" for name in NAMES)
     with playground():
         eventually(lambda: run("pyetcdctl", first, "put", "key", stdin=VALUE))
@@ -102,8 +145,29 @@ def test_write_survives_a_killed_member_and_a_restart_of_all(monkeypatch) -> Non
         assert printed == VALUE + b"\n"
     warnings = log_path("infra0").read_bytes().count(b"use Windows only for development")
     assert warnings == (sys.platform == "win32")
-    with playground():
-        assert [*map(read, NAMES)] == [VALUE] * 3
+    if KILL_FREES_PORTS:
+        with playground():
+            assert read_everywhere(PORTS) == [VALUE] * 3
+
+
+@pytest.mark.usefixtures("long_timeouts")
+def test_write_survives_killing_all_members() -> None:
+    async def run_and_kill(ports: Ports, action: Callable[[Ports], T]) -> T:
+        cluster = Cluster(ports)
+        try:
+            await cluster.launch()
+            await asyncio.gather(*map(cluster.wait_ready, NAMES))
+            result = await asyncio.to_thread(action, ports)
+            await asyncio.gather(*(cluster.change(name, "kill") for name in NAMES))
+            return result
+        finally:
+            await cluster.stop()
+
+    base = PORTS.base + 100
+    with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+        runner.run(run_and_kill(Ports(base), write))
+        eventually(lambda: all(map(is_unlocked, NAMES)))
+        assert runner.run(run_and_kill(MovedPorts(base), read_everywhere)) == [VALUE] * 3
 
 
 def test_fixture(etcd) -> None:

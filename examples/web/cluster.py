@@ -2,12 +2,11 @@
 
 import os
 import socket
-import time
 from contextlib import ExitStack
 
 from pydantic import BaseModel
 
-from pyetcd.client import Client, Lock, Put
+from pyetcd.client import Client, Lock
 
 
 class Config(BaseModel, frozen=True, hide_input_in_errors=True):
@@ -21,17 +20,12 @@ running = ExitStack()
 
 
 def report(leadership: Lock) -> None:
-    stored = client.get("app/report-due")
-    due = float(stored.value) if stored else 0
-    while not client.wait_lost(leadership, wait_seconds=due - time.time()):
-        due = time.time() + 60
-        print("reporting", flush=True)
-        client.txn([leadership.condition], [Put("app/report-due", str(due))])
+    print("reporting", flush=True)
 
 
 def start() -> ExitStack:
     address = f"{socket.gethostname()}:8000"
     key = f"app/hosts/{address}/{os.getpid()}"
-    running.enter_context(client.run_as_leader("app/reporter", report))
+    running.enter_context(client.run_every("app/reporter", 60, report))
     running.enter_context(client.register(key, address, required=False))
     return running

@@ -1,10 +1,12 @@
-"""Wraps the job of a web recipe, and records in the file `turns` when it starts and stops."""
+"""Wraps the job of a web recipe, and records in the file `turns` when its leaders change."""
 
+import asyncio
 import fcntl
 import importlib
 import os
-import time
 from contextlib import contextmanager
+
+from pyetcd.client.v3.schedule import Schedule
 
 
 @contextmanager
@@ -22,15 +24,15 @@ def turn():
 
 
 def probe():
-    module = importlib.import_module("cluster")
-    report = module.report
+    lead = Schedule.lead
 
-    def probed(*arguments):
+    async def probed(*arguments):
         with turn():
-            report(*arguments)
-            time.sleep(0.3)  # A worker that resigned before its job has returned would overlap.
+            await lead(*arguments)
+            # A worker that resigned before its job has returned would overlap.
+            await asyncio.sleep(0.3)
 
-    module.report = probed
+    Schedule.lead = probed
 
 
 def fastapi():

@@ -2,21 +2,18 @@
 
 import json
 import os
-import re
 import shutil
 import signal
 import subprocess
 import sys
-import textwrap
 import time
 from contextlib import suppress
 from pathlib import Path
-from types import SimpleNamespace
 from urllib.request import urlopen
 
 import pytest
 
-from pyetcd.client import Client, Lock, Put, Unavailable
+from pyetcd.client import Client, Unavailable
 from scripts.harness.page import blocks, manual_page
 from scripts.harness.processes import Cluster, free_port, wait_for
 from tests.docs.manual import ROOT
@@ -94,7 +91,7 @@ class Application:
                     len(set(workers) - set(gone)) == len(workers) == 3
                     and {int(kv.key.rpartition("/")[2]) for kv in hosts} == set(workers)
                     and self.turns("start")[-1:] == workers[:1]
-                    and self.client.get("app/report-due") is not None
+                    and self.client.get("app/reporter.last-run") is not None
                 )
             return False
 
@@ -164,37 +161,9 @@ def test_job_runs_on_one_worker_through_exits_a_reload_and_crashes(
     assert app.process.wait(SECONDS) == 0
     assert [kv.key for kv in app.client.get_prefix("").kvs] == [
         "app/config/greeting",
-        "app/report-due",
+        "app/reporter.last-run",
     ]
     assert not app.turns("overlap")
     assert len(app.turns("stop")) == len(app.turns("start")) - 1
     log = app.log.read_text()
     assert not [text for text in ("Traceback", "Fatal", "has not stopped") if text in log]
-
-
-@pytest.mark.parametrize("leader_seconds", [7, 45, 300])
-def test_job_runs_once_per_interval_however_often_its_leader_changes(leader_seconds: int) -> None:
-    """The recipe's function runs with an imitation of the client and the clock."""
-    now, runs, stored = 0.0, [], {}
-
-    def wait_lost(leadership, wait_seconds):
-        nonlocal now
-        now = min(now + max(wait_seconds, 0), leadership.ends_at)
-        return now == leadership.ends_at
-
-    def txn(_, puts):
-        stored.update({put.key: put for put in puts})
-
-    names = {
-        "Lock": Lock,
-        "Put": Put,
-        "print": lambda *_, **__: runs.append(now),
-        "client": SimpleNamespace(get=stored.get, txn=txn, wait_lost=wait_lost),
-        "time": SimpleNamespace(time=lambda: now),
-    }
-    source = re.search(r"def report.*?\n\n", (RECIPES / "cluster.py").read_text(), re.DOTALL)[0]
-    assert textwrap.indent(source, "    ") in manual_page("locks.md")
-    exec(source, names)
-    while now < 600:
-        names["report"](SimpleNamespace(condition=None, ends_at=min(now + leader_seconds, 600)))
-    assert runs == [*range(0, 600, 60)]

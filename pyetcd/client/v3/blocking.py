@@ -6,7 +6,7 @@ They are checked in, because editors and documentation tools only read source co
 
 import os
 import ssl
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Final, Self, TypeVar, Unpack
 
 from pyetcd.client.environment import read_arguments
@@ -19,6 +19,7 @@ from pyetcd.client.v3.leader_job import AsyncLeaderJob, LeaderJob
 from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease
 from pyetcd.client.v3.lock import Lock
 from pyetcd.client.v3.mapping import BlockingMapping, OnChange
+from pyetcd.client.v3.schedule import Schedule, check_takes_leadership
 from pyetcd.client.v3.settings.last_good import Parse, Parsed
 from pyetcd.client.v3.settings.live import BlockingSettings
 from pyetcd.client.v3.stm import Stm, run_blocking
@@ -174,8 +175,39 @@ class Client(BlockingAdmin):
         next candidate takes over. Until the job is stopped, it always campaigns again after a
         pause. `value` and `ttl_seconds` work as for `lock`.
         """
-        client = self._client
+        return self._start_job(name, in_thread(function, "the job"), value, ttl_seconds)
+
+    def run_every(
+        self,
+        name: str,
+        interval_seconds: float,
+        function: Callable[[Lock], object],
+        *,
+        value: str | bytes | None = None,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+    ) -> LeaderJob:
+        """Run a function in a thread once per interval, in one of the programs that use this name.
+
+        The first run starts at once, and each later one at least `interval_seconds` after the start
+        of the previous one, even if that has failed or its program has crashed. Exceptions are
+        logged, and missed runs are not made up for. The key `NAME.last-run` keeps the schedule.
+
+        The function receives the leadership. If it takes long, it should return once `is_held` is
+        false. `value` and `ttl_seconds` work as for `run_as_leader`.
+        """
         call = in_thread(function, "the job")
+        check_takes_leadership(function)
+        schedule = Schedule(self._client._gateway, name, interval_seconds, call)
+        return self._start_job(name, schedule.lead, value, ttl_seconds)
+
+    def _start_job(
+        self,
+        name: str,
+        call: Callable[[Lock], Awaitable[object]],
+        value: str | bytes | None,
+        ttl_seconds: int,
+    ) -> LeaderJob:
+        client = self._client
 
         async def start() -> LeaderJob:
             job = AsyncLeaderJob(client._gateway, name, call, value, ttl_seconds, can_cancel=False)

@@ -31,6 +31,7 @@ from pyetcd.client.v3.mirror import Mirror
 from pyetcd.client.v3.namespace import Limited, Namespace
 from pyetcd.client.v3.past import Past
 from pyetcd.client.v3.registration import Registration, Registry
+from pyetcd.client.v3.schedule import Schedule, check_takes_leadership
 from pyetcd.client.v3.settings.last_good import Parse, Parsed
 from pyetcd.client.v3.settings.live import AsyncSettings
 from pyetcd.client.v3.stm import AsyncStm, run
@@ -605,6 +606,29 @@ class AsyncClient(LeaseCalls, Past, Admin):
         return self._add_job(
             AsyncLeaderJob(self._gateway, name, function, value, ttl_seconds, can_cancel=True)
         )
+
+    def run_every(
+        self,
+        name: str,
+        interval_seconds: float,
+        function: Callable[[Lock], Awaitable[object]],
+        *,
+        value: str | bytes | None = None,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+    ) -> AsyncLeaderJob:
+        """Run a coroutine function once per interval, in one of the programs that use this name.
+
+        The first run starts at once, and each later one at least `interval_seconds` after the start
+        of the previous one, even if that has failed or its program has crashed. Exceptions are
+        logged, and missed runs are not made up for. The key `NAME.last-run` keeps the schedule.
+
+        The function receives the leadership, and is cancelled if that is lost or the job is
+        stopped. `value` and `ttl_seconds` work as for `run_as_leader`.
+        """
+        reject_blocking("the job", function)
+        check_takes_leadership(function)
+        schedule = Schedule(self._gateway, name, interval_seconds, function)
+        return self.run_as_leader(name, schedule.lead, value=value, ttl_seconds=ttl_seconds)
 
     def _add_job(self, job: AsyncLeaderJob) -> AsyncLeaderJob:
         jobs = self._jobs.get()

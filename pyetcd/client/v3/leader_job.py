@@ -32,7 +32,7 @@ _caller: Final[ContextVar["AsyncLeaderJob | None"]] = ContextVar("leader_job", d
 
 
 class AsyncLeaderJob:
-    """A job from `AsyncClient.run_as_leader`. As an async context manager, it stops on exit."""
+    """A job from `run_as_leader` or `run_every`. As an async context manager, it stops on exit."""
 
     def __init__(
         self,
@@ -152,7 +152,7 @@ class AsyncLeaderJob:
 
 
 class LeaderJob:
-    """A job from `Client.run_as_leader`. As a context manager, it stops on exit."""
+    """A job from `Client.run_as_leader` or `run_every`. As a context manager, it stops on exit."""
 
     def __init__(
         self, job: AsyncLeaderJob, run: Callable[[Coroutine[None, None, None]], None]

@@ -11,7 +11,7 @@ from pyetcd.client import AsyncClient, Client
 NAMES = [name for name in dir(AsyncClient) if name[0] != "_" and name != "close"]
 # Their docstrings differ, because blocks and callbacks behave differently without asyncio.
 DIFFERENT = {
-    *("watch", "watch_prefix", "mapping", "stm", "run_as_leader"),
+    *("watch", "watch_prefix", "mapping", "stm", "run_as_leader", "run_every"),
     *("lease", "register", "lock", "campaign", "observe"),
 }
 
@@ -24,7 +24,7 @@ def test_method_has_the_same_parameters_and_a_docstring_of_its_own(name: str) ->
     )
     assert [*ours] == [*theirs]
     assert [parameter for parameter in ours if ours[parameter] != theirs[parameter]] == (
-        ["function"] if name in ("stm", "run_as_leader") else []
+        ["function"] if name in ("stm", "run_as_leader", "run_every") else []
     )
     # Editors only see what the source defines.
     assert f"def {name}(" in inspect.getsource(blocking)
@@ -34,7 +34,10 @@ def test_method_has_the_same_parameters_and_a_docstring_of_its_own(name: str) ->
 
 # These do not call their counterparts, and their own tests use both clients.
 @pytest.mark.parametrize(
-    "name", sorted({*NAMES} - {"from_environment", "stm", "mapping", "settings", "run_as_leader"})
+    "name",
+    sorted(
+        {*NAMES} - {"from_environment", "stm", "mapping", "settings", "run_as_leader", "run_every"}
+    ),
 )
 def test_method_forwards_every_argument(name: str) -> None:
     signature = inspect.signature(getattr(Client, name))

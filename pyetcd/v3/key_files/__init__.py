@@ -4,6 +4,7 @@
     documents.py  parses YAML or JSON into a tree of strings with line numbers
     toml_file.py  does the same for TOML, and env_file.py for .env files
     reading.py    turns that tree into keys
+    alterations.py  finds what an application's nested settings would get differently
     writing.py    turns keys into a YAML or JSON file
 
 A file maps names to values. Nested mappings and lists become folders, and numbers and words such as

@@ -55,16 +55,18 @@ class Node(NamedTuple):
 
     line: int
     content: "str | bytes | list[Node] | dict[str, Node]"
+    # Whether a scalar is written so that other parsers may read it as a number or as null
+    is_plain: bool = False
 
 
 def parse(
-    data: bytes, warn: Callable[[str], None] = lambda _: None, *, is_yaml: bool = False
+    data: bytes, warn: Callable[[str], None] = lambda _: None, *, named: str = ""
 ) -> Steps[Node | None]:
     """Parse a file and return its root, or None if it is empty. Raises InvalidFile if malformed.
 
-    `warn` is called for constructs that probably don't mean what the author intended. A file that
-    begins with a bracket must be valid JSON unless its name says that it `is_yaml`, because YAML
-    would silently misread many mistakes in JSON.
+    `warn` is called for constructs that probably don't mean what the author intended. `named` is
+    the format that the file's name suggests, if any. A file that begins with a bracket must be
+    valid JSON unless it is named YAML, because YAML would silently misread many mistakes in JSON.
     """
     text = decoded(data)
     try:
@@ -72,9 +74,14 @@ def parse(
             try:
                 return (yield from _Json(text).document())
             except json.JSONDecodeError:
-                if not is_yaml:
+                if named != "yaml":
                     raise
-        return (yield from _Yaml(text, warn).document())
+        try:
+            return (yield from _Yaml(text, warn).document())
+        except yaml.YAMLError:
+            if named != "json":
+                raise
+        return (yield from _Json(text).document())
     except json.JSONDecodeError as error:
         cause = f"invalid JSON in column {error.colno}: {error.msg.removesuffix(' at')}"
         if text[: error.pos].rstrip().endswith(",") and text.startswith(("}", "]"), error.pos):
@@ -146,7 +153,7 @@ def _add(mapping: dict[str, Node], name: Node, value: Node) -> None:
     if first := mapping.get(name.content):
         cause = f"{excerpt(name.content)} is in the file twice, first on line {first.line}"
         raise InvalidFile(cause, name.line)
-    mapping[name.content] = Node(name.line, value.content)
+    mapping[name.content] = value._replace(line=name.line)
 
 
 class _Yaml:
@@ -184,7 +191,8 @@ class _Yaml:
             return self._anchors[event.anchor]
         if tag and not tag.startswith(_STANDARD_TAG) and not (tag == "!" and value):
             raise InvalidFile(f"unknown tag {excerpt(tag)}; quote it if it is text", line)
-        node = Node(line, value)
+        is_plain = tag != f"{_STANDARD_TAG}str" if tag else not getattr(event, "style", None)
+        node = Node(line, value, is_plain)
         if isinstance(event, yaml.ScalarEvent) and not event.style and event.end_mark and depth:
             pattern = LOST_END if value else _LOST_VALUE
             if lost := pattern.match(self._text, event.end_mark.index):
@@ -252,7 +260,9 @@ class _Json:
         if first not in ("[", "{"):
             value, self._at = _JSON_SCALARS.raw_decode(self._text, start)
             yield self._at - start
-            return Node(line, value if first == '"' else self._text[start : self._at])
+            if first == '"':
+                return Node(line, value)
+            return Node(line, self._text[start : self._at], is_plain=True)
         yield 0
         if first == "[":
             items = []

@@ -7,6 +7,7 @@ from typing import Final
 from pyetcd.base.parsers.folder import as_folder
 from pyetcd.protocol.messages import DecodeError
 from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.v3.key_files.alterations import Alterations
 from pyetcd.v3.key_files.documents import (
     ASSIGNMENT,
     OTHER_FORMAT,
@@ -61,6 +62,7 @@ class KeyFileReader:
         self._strip = as_folder(strip)
         self._lines: dict[bytes, int] = {}
         self._needs_values = needs_values
+        self._alterations = Alterations()
         self.kvs: list[KeyValue] = []
         # Whether the file is `get` output without any values, because it was made with --keys-only
         # or because all values are empty
@@ -88,7 +90,7 @@ class KeyFileReader:
             return parse_toml(self._data)
         if self.format == "env":
             return (yield from parse_env(self._data, self._warn))
-        return (yield from parse(self._data, self._warn, is_yaml=self.format == "yaml"))
+        return (yield from parse(self._data, self._warn, named=self.format))
 
     def _document(self) -> Steps[None]:
         root = yield from self._parse()
@@ -110,13 +112,26 @@ class KeyFileReader:
                 raise InvalidFile(f"{NO_VALUES}, so importing it would empty them; {USE_EXPORT}")
         else:
             for name, node in root.content.items():
-                if may_be_export and (record := _record(name, node)):
-                    self._warn_if_ambiguous(name, node)
-                    yield self._add(record, node.line)
-                else:
-                    yield from self._flatten(_encoded(name, node.line), node)
+                yield from self._top_level(name, node, may_be_export=may_be_export)
         if not self.kvs:
             raise InvalidFile("the file contains no keys")
+        self.warnings += self._alterations.warnings()
+
+    def _top_level(self, name: str, node: Node, *, may_be_export: bool) -> Steps[None]:
+        key = _encoded(name, node.line)
+        # Otherwise, the names are whole keys, as in an export, whose values need no check either.
+        is_setting = bool(self._prefix) and not self._strip
+        if is_setting:
+            self._alterations.check_name(key, name)
+        if may_be_export and (record := _record(name, node)):
+            self._warn_if_ambiguous(name, node)
+            if is_setting:
+                self._alterations.add_record(key)
+            yield self._add(record, node.line)
+            return
+        if is_setting or isinstance(node.content, dict):
+            self._alterations.check_value(key, node)
+        yield from self._flatten(key, node)
 
     def _warn(self, text: str) -> None:
         if len(self.warnings) < _MAX_WARNINGS:
@@ -141,10 +156,20 @@ class KeyFileReader:
                 continue
             name, node = child
             if node.content and isinstance(node.content, dict | list):
-                stack.append(_children(name, node.content))
+                stack.append(self._children(name, node.content))
                 yield len(name)
             else:
                 yield self._add(KeyValue(name, value=_value(node)), node.line)
+
+    def _children(
+        self, name: bytes, content: list[Node] | dict[str, Node]
+    ) -> Iterator[tuple[bytes, Node]]:
+        folder = name.removesuffix(b"/") + b"/"
+        for child, node in content.items() if isinstance(content, dict) else enumerate(content):
+            encoded = _encoded(str(child), node.line)
+            self._alterations.check_name(folder + encoded, str(child))
+            self._alterations.check_value(folder + encoded, node)
+            yield _joined(folder, encoded), node
 
     def _add(self, kv: KeyValue, line: int) -> int:
         """Add a key under its final name, and return its size."""
@@ -164,12 +189,6 @@ class KeyFileReader:
 
 def _joined(prefix: bytes, name: bytes) -> bytes:
     return prefix + (name.removeprefix(b"/") if prefix.endswith(b"/") else name)
-
-
-def _children(name: bytes, content: list[Node] | dict[str, Node]) -> Iterator[tuple[bytes, Node]]:
-    folder = name.removesuffix(b"/") + b"/"
-    for child, node in content.items() if isinstance(content, dict) else enumerate(content):
-        yield _joined(folder, _encoded(str(child), node.line)), node
 
 
 def _value(node: Node) -> bytes:

@@ -1,12 +1,15 @@
 """Parses TOML into a tree of strings. `tomllib` cannot pause, and gives no lines for values."""
 
 import re
+import sys
 import tomllib
 from datetime import date, time
 from typing import Final
 
 from pyetcd.v3.key_files.documents import InvalidFile, Node, check_depth, decoded, likely_cause
 
+# `tomllib` cannot tell a mistake from the syntax of a later version.
+_SUPPORTED: Final = f"; expected TOML {'1.1' if sys.version_info >= (3, 15) else '1.0'}"
 # `tomllib` needs time and memory in proportion to the square of the parts of a dotted name.
 _MAX_DOTS: Final = 16
 _PART: Final = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+"""
@@ -30,7 +33,7 @@ def parse_toml(data: bytes) -> Node:
     except ValueError as error:
         place = re.search(r"\(at line (\d+)", str(error))
         hint = likely_cause(text, int(place[1]), _MISTAKES) if place else ""
-        raise InvalidFile(f"invalid TOML: {error}{hint}") from None
+        raise InvalidFile(f"invalid TOML: {error}{hint or _SUPPORTED}") from None
 
 
 def _node(value: object, depth: int) -> Node:

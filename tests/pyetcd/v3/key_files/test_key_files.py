@@ -172,7 +172,8 @@ def test_comment_that_looks_like_a_value_is_reported(monkeypatch, loader, conten
     monkeypatch.setattr(documents, "_LOADER", loader)
     reader = KeyFileReader(content.encode())
     reader.read()
-    assert [warning in text for text in reader.warnings] == [True] * bool(warning)
+    found = [text for text in reader.warnings if "nested settings" not in text]
+    assert [warning in text for text in found] == [True] * bool(warning)
 
 
 def test_warnings_are_limited() -> None:

@@ -142,12 +142,21 @@ class Client(BlockingAdmin):
         parse: Parse[Parsed],
         *,
         cache_file: str | os.PathLike[str] | None = None,
+        nested: bool = False,
+        report: bool = False,
     ) -> BlockingSettings[Parsed]:
         """Return an application's settings, which `parse` builds from the keys under `prefix`.
 
         `parse` receives the keys of one revision, without the prefix, and their values as strings.
         It is called now, and in a background thread after each change. Its result becomes the
         `value` of the returned object. If it raises an exception, the previous value stays.
+
+        With `nested=True`, it receives the dictionaries and lists that `pyetcdctl import` has
+        flattened into those keys, and the values `null`, `[]` and `{}` as in JSON.
+
+        With `report=True`, each process tells `pyetcdctl import --wait` and the web UI which
+        revision it uses, and what it has rejected. For the prefix `app/config/`, it keeps one key
+        under `app/config.workers/`. A failure to report is only logged.
 
         The accepted keys are saved in `cache_file`. If the cluster does not provide valid settings
         within 2.4 seconds, the program starts from that file, and catches up later.
@@ -156,7 +165,9 @@ class Client(BlockingAdmin):
         that are rejected in that time raise Refused, or for a certificate, Unavailable.
         """
         gateway, cancel_on_close = self._client._gateway, self._client._cancel_on_close
-        settings = BlockingSettings(gateway, cancel_on_close, prefix, parse, cache_file)
+        settings = BlockingSettings(
+            gateway, cancel_on_close, prefix, parse, cache_file, nested=nested, report=report
+        )
         return settings._open(self._run, self._find_loop)
 
     def run_as_leader(

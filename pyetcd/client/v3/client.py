@@ -446,6 +446,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
         parse: Parse[Parsed],
         *,
         cache_file: str | os.PathLike[str] | None = None,
+        nested: bool = False,
+        report: bool = False,
     ) -> AsyncSettings[Parsed]:
         """Return an application's settings, which `parse` builds from the keys under `prefix`.
 
@@ -453,13 +455,28 @@ class AsyncClient(LeaseCalls, Past, Admin):
         It is called now, and in a background thread after each change. Its result becomes the
         `value` of the returned object. If it raises an exception, the previous value stays.
 
+        With `nested=True`, it receives the dictionaries and lists that `pyetcdctl import` has
+        flattened into those keys, and the values `null`, `[]` and `{}` as in JSON.
+
+        With `report=True`, each process tells `pyetcdctl import --wait` and the web UI which
+        revision it uses, and what it has rejected. For the prefix `app/config/`, it keeps one key
+        under `app/config.workers/`. A failure to report is only logged.
+
         The accepted keys are saved in `cache_file`. If the cluster does not provide valid settings
         within 2.4 seconds, the program starts from that file, and catches up later.
 
         Without a usable file, this raises Unavailable or InvalidSettings instead. Credentials
         that are rejected in that time raise Refused, or for a certificate, Unavailable.
         """
-        settings = AsyncSettings(self._gateway, self._cancel_on_close, prefix, parse, cache_file)
+        settings = AsyncSettings(
+            self._gateway,
+            self._cancel_on_close,
+            prefix,
+            parse,
+            cache_file,
+            nested=nested,
+            report=report,
+        )
         return await settings._open()
 
     def _cancel_on_close(self, task: asyncio.Task[None]) -> None:

@@ -151,6 +151,22 @@ def settings(url: str) -> None:
     in_child(rejected, os._exit)
 
 
+def reports(url: str) -> None:
+    """A child reports under its own name, and leaves its parent's report alone when it exits."""
+    client = Client(url)
+    config = client.settings("app/", dict, report=True)
+
+    def wait_for_reports(*pids: int) -> None:
+        while {int(kv.key.split(":")[1]) for kv in client.get_prefix("app.").kvs} != {*pids}:
+            time.sleep(0.01)
+
+    wait_for_reports(os.getpid())
+    parents_key = client.get_prefix("app.").kvs
+    in_child(lambda: (config.value, wait_for_reports(os.getppid(), os.getpid())))
+    wait_for_reports(os.getpid())
+    assert client.get_prefix("app.").kvs == parents_key
+
+
 def settings_without_access(url: str) -> None:
     """A child that is denied access keeps its parent's value, and catches up later."""
     root = Client(url, username="root", password="secret")

@@ -33,6 +33,10 @@ def test_settings_stay_current_in_a_child(etcd: Server, program: str) -> None:
     run(program, etcd.url)
 
 
+def test_child_has_a_report_of_its_own(etcd: Server) -> None:
+    run("reports", etcd.url)
+
+
 def test_settings_of_a_child_recover_from_a_missing_permission(etcd: Server) -> None:
     etcd.enable_auth("secret")
     run("settings_without_access", etcd.url)

@@ -11,6 +11,8 @@ from pyetcd.client.errors import ClientError, Closed
 from pyetcd.client.v3.callbacks import Helper
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.settings.last_good import LastGood
+from pyetcd.client.v3.settings.report import Report, Version
+from pyetcd.client.v3.settings.reporter import Reporter
 from pyetcd.client.v3.settings.snapshot import Snapshot
 from pyetcd.client.v3.settings.source import Source
 from pyetcd.client.v3.startup import START_SECONDS, denies_access
@@ -29,6 +31,7 @@ class Follower:
     def __init__(self, gateway: GatewayClient, prefix: bytes, good: LastGood[Any]) -> None:
         self.source = Source(gateway, prefix, self._notify)
         self.task: asyncio.Task[None] | None = None
+        self.reporter: Reporter | None = None
         # Set once the process has its first value, or will get none
         self.settled = threading.Event()
         self._endpoints = gateway._endpoints
@@ -36,6 +39,8 @@ class Follower:
         self._changed = asyncio.Event()
         # The last version of the source that has been parsed and saved
         self._version = 0
+        # The keys that were last reported as in use
+        self._used: Version | None = None
         self._is_stopped = False
 
     def launch(self) -> asyncio.Task[None]:
@@ -100,13 +105,26 @@ class Follower:
             seconds = _SAVE_RETRY_SECONDS if good.cache and good.cache.is_behind else None
             await self._until(lambda: source.version > self._version, seconds)
             if (version := source.version) > self._version:
+                offered = source.identify()
                 await helper.run(good.offer, source.snapshot())
+                self._report(offered)
                 self._version = version
                 self._notify()
             else:
                 await helper.run(good.save)
 
+    def _report(self, offered: Version) -> None:
+        snapshot, rejection = self._good.snapshot, self._good.rejection
+        if self.reporter is None or snapshot is None:
+            return
+        if rejection is None:
+            self._used = offered
+        used = self._used or Version(snapshot.revision, len(snapshot.values))
+        self.reporter.update(Report(used, rejection and (offered, rejection._reason)))
+
     def _on_done(self, _: object) -> None:
+        if self.reporter is not None:
+            self.reporter.task.cancel()
         self._is_stopped = True
         self.settled.set()
         self._notify()

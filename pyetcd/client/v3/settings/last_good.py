@@ -3,18 +3,23 @@
 import inspect
 import logging
 from collections.abc import Callable
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final, Generic, TypeAlias, TypeVar
 
+from pyetcd.base.parsers.folder import as_folder
+from pyetcd.base.parsers.nesting import nest
 from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import ClientError
 from pyetcd.client.v3.callbacks import check_function
 from pyetcd.client.v3.settings.cache import CacheFile
+from pyetcd.client.v3.settings.failing_fields import explain
+from pyetcd.client.v3.settings.report import Reason
 from pyetcd.client.v3.settings.snapshot import Snapshot
+from pyetcd.client.v3.wire import encoded
 
 log = logging.getLogger(__name__)
 
 Parsed = TypeVar("Parsed")
-Parse: TypeAlias = Callable[[dict[str, str]], Parsed]
+Parse: TypeAlias = Callable[[dict[str, Any]], Parsed]
 
 _NOT_ASYNC: Final = "parse runs outside the event loop, so it cannot be a coroutine function"
 _MAX_NAMED_KEYS: Final = 10
@@ -23,8 +28,11 @@ _MAX_NAMED_KEYS: Final = 10
 class InvalidSettings(ClientError):
     """The `parse` function of `settings` has rejected the keys.
 
-    The message contains no values. The function's own exception, which may, is the `__cause__`.
+    The message names the failing fields, but contains no values. The function's own exception,
+    which may, is the `__cause__`.
     """
+
+    _reason: Reason
 
 
 class LastGood(Generic[Parsed]):
@@ -33,10 +41,14 @@ class LastGood(Generic[Parsed]):
     # Set together with `snapshot`
     value: Parsed
 
-    def __init__(self, prefix: str, parse: Parse[Parsed], cache: CacheFile | None) -> None:
+    def __init__(
+        self, prefix: str, parse: Parse[Parsed], cache: CacheFile | None, *, nested: bool = False
+    ) -> None:
         check_function("parse", parse)
         if inspect.iscoroutinefunction(parse):
             raise TypeError(_NOT_ASYNC)
+        if nested and as_folder(encoded(prefix)) != encoded(prefix):
+            raise ValueError(f"nested settings require a folder; add a slash to {prefix!r}")
         self.prefix = prefix
         self.cache = cache
         self.snapshot: Snapshot | None = None
@@ -45,6 +57,7 @@ class LastGood(Generic[Parsed]):
         # On the monotonic clock, unless the value is from the latest keys that were offered
         self.stale_since: float | None = None
         self._parse = parse
+        self._is_nested = nested
         self._offered: dict[str, str] | None = None
 
     def offer(self, snapshot: Snapshot) -> None:
@@ -88,18 +101,21 @@ class LastGood(Generic[Parsed]):
 
     def _try(self, snapshot: Snapshot) -> InvalidSettings | None:
         try:
-            value = self._parse(dict(snapshot.values))
+            value = self._parse(nest(snapshot.values) if self._is_nested else dict(snapshot.values))
             if inspect.iscoroutine(value):
                 value.close()
                 raise TypeError(_NOT_ASYNC)
         except KeyboardInterrupt:
             raise
         except BaseException as error:  # Even SystemExit or gevent's Timeout must not end updates.
+            reason = explain(error, snapshot.values)
+            # Anyone who may write the keys chooses their names, which must not forge log lines.
+            fields = f"; failing fields: {repr(reason.list_fields())[1:-1]}" * bool(reason.fields)
             rejection = InvalidSettings(
                 f"the settings under {self.prefix!r} at revision {snapshot.revision} were rejected"
-                f" with {type(error).__name__}{self._hint(snapshot.values)}"
+                f" with {reason.error}{self._hint(snapshot.values)}{fields}"
             )
-            rejection.__cause__ = error
+            rejection.__cause__, rejection._reason = error, reason
             return rejection
         self.value, self.snapshot = value, snapshot
         return None

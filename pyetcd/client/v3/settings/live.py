@@ -17,6 +17,8 @@ from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.settings.cache import CacheFile
 from pyetcd.client.v3.settings.follower import Follower, OffLoop, OnLoop
 from pyetcd.client.v3.settings.last_good import LastGood, Parse
+from pyetcd.client.v3.settings.report import reports_prefix
+from pyetcd.client.v3.settings.reporter import Reporter
 from pyetcd.client.v3.startup import START_SECONDS
 from pyetcd.client.v3.wire import Key, counted, decoded, encoded
 
@@ -39,13 +41,17 @@ class LiveSettings(Generic[T]):
         prefix: Key,
         parse: Parse[T],
         cache_file: str | os.PathLike[str] | None,
+        *,
+        nested: bool = False,
+        report: bool = False,
     ) -> None:
         self._gateway = gateway
         self._cancel_on_close = cancel_on_close
         self._prefix = encoded(prefix)
         name = decoded(gateway.absolute(self._prefix))
         cache = None if cache_file is None else CacheFile(cache_file, name, gateway._endpoints.urls)
-        self._good = LastGood(name, parse, cache)
+        self._good = LastGood(name, parse, cache, nested=nested)
+        self._reports = reports_prefix(decoded(self._prefix)) if report else None
         self._is_closed = False
         self._followers = PerProcess(self._create_follower)
         self._check_fork_at = 0.0
@@ -103,6 +109,9 @@ class LiveSettings(Generic[T]):
             task = follower.launch()
             task.add_done_callback(lambda _: self.close())
             self._cancel_on_close(task)
+            if self._reports is not None:
+                follower.reporter = Reporter(self._gateway, self._reports)
+                self._cancel_on_close(follower.reporter.task)
             if self._is_closed:
                 task.cancel()
 

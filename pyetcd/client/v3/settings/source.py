@@ -9,6 +9,7 @@ from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import Attempt, ClientError, Closed, Unavailable
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.mirror import Mirror
+from pyetcd.client.v3.settings.report import Version
 from pyetcd.client.v3.settings.snapshot import Snapshot
 from pyetcd.client.v3.wire import decoded, encoded
 
@@ -31,6 +32,8 @@ class Source:
         self._notify = notify
         self._failed_at = self._received_at = 0.0
         self._revision = 0
+        # The revision of the last event
+        self._changed_revision = 0
 
     @property
     def error(self) -> ClientError | None:
@@ -54,6 +57,13 @@ class Source:
         }
         return Snapshot(values, self._revision, self.mirror.loaded_at, self._received_at)
 
+    def identify(self) -> Version:
+        """Identify the keys by their last change, which is the same for all workers."""
+        kvs = self.mirror.kvs.values()
+        written = max((kv.mod_revision for kv in kvs), default=0)
+        # A restore can take the revision back without any event.
+        return Version(max(written, min(self._changed_revision, self._revision)), len(kvs))
+
     async def run(self) -> None:
         """Follow the keys until the task is cancelled or the client is closed."""
         try:
@@ -70,7 +80,8 @@ class Source:
 
     async def _receive(self) -> None:
         if self.version:
-            await self.mirror.changes()
+            revisions = (event.kv.mod_revision for event in await self.mirror.changes())
+            self._changed_revision = max(revisions, default=self._changed_revision)
         else:
             await self.mirror.__aenter__()
         self.version += 1

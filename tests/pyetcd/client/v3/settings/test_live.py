@@ -65,6 +65,19 @@ def test_function_gets_relative_keys_and_unchanged_text(any_client):
         assert config.value == {"x/y": "007 é\r\n", "raw": "\udcff"}
 
 
+def test_nested_settings_are_opt_in_and_share_the_flat_cache(any_client, tmp_path):
+    any_client.put("a/hosts/0", "shop")
+    file = tmp_path / "cache.json"
+    with any_client.settings("a/", dict, nested=True, cache_file=file) as config:
+        assert config.value == {"hosts": ["shop"]}
+    assert '"hosts/0": "shop"' in file.read_text()
+    with any_client.settings("a/", dict) as config:
+        assert config.value == {"hosts/0": "shop"}
+    for option in "nested", "report":
+        with pytest.raises(ValueError, match="slash"):
+            any_client.settings("a", dict, **{option: True})
+
+
 def test_each_value_comes_from_one_revision_and_reads_send_nothing(any_server):
     seen, requests = [], []
     with Client(any_server.url) as client:

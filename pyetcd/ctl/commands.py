@@ -61,6 +61,7 @@ V3: Final = {
     "user": ("v3.auth", "Manage users."),
     "role": ("v3.auth", "Manage roles and their permissions."),
     "ui": ("v3.ui", "Open the web UI with this command's credentials, until interrupted."),
+    "workers": ("v3.workers", "Show whether the workers of an application use its settings."),
     "version": ("about", "Print the versions of etcdctl, its API and this program."),
     "options": ("about", "Print the global flags."),
 }
@@ -101,7 +102,7 @@ SHARED: Final = {
 
 # The sections of --help. It only names the other commands, which exist for compatibility.
 GROUPS: Final = {
-    "Keys": "get put del list watch edit cp mv txn export import",
+    "Keys": "get put del list watch edit cp mv txn export import workers",
     "History": "history diff undelete revert compaction",
     "Leases and locks": "lease lock elect",
     "Cluster": "health top endpoint member move-leader alarm downgrade check monitoring",

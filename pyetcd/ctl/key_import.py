@@ -5,16 +5,25 @@ from typing import Any, Final
 import click
 
 from pyetcd.base.parsers.folder import as_folder
-from pyetcd.client.errors import PermissionDenied
-from pyetcd.ctl.grammar import GoCommand, raw_arguments, string, switch
-from pyetcd.ctl.settings import Settings, pass_settings
+from pyetcd.client.errors import ClientError, PermissionDenied
+from pyetcd.ctl.grammar import GoCommand, duration, raw_arguments, string, switch
+from pyetcd.ctl.settings import Failed, Settings, pass_settings
 from pyetcd.ctl.v2 import snapshot_import
 from pyetcd.ctl.v3.arguments import encoded
-from pyetcd.ctl.v3.bulk import Batch, Planned, apply, common_folder, preview, preview_flags
-from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, with_cluster
-from pyetcd.ctl.v3.output import counted, quoted
+from pyetcd.ctl.v3.bulk import Applied, Batch, Planned, apply, common_folder, preview, preview_flags
+from pyetcd.ctl.v3.connection import (
+    ClusterClient,
+    Exit,
+    bad_arguments,
+    describe,
+    failure,
+    with_cluster,
+)
+from pyetcd.ctl.v3.output import counted, quoted, text
 from pyetcd.ctl.v3.stale_keys import StaleKeys, find_stale
 from pyetcd.ctl.v3.transactions import MAX_BYTES, MAX_NESTED, parts, read_each
+from pyetcd.ctl.v3.undo import reimport_command
+from pyetcd.ctl.v3.worker_states import check_folder, read_states, wait_for_workers
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.v3.key_files.documents import InvalidFile
@@ -22,6 +31,8 @@ from pyetcd.v3.key_files.formats import FORMATS
 from pyetcd.v3.key_files.reading import NO_VALUES, USE_EXPORT, KeyFileReader
 
 MAX_FILE_BYTES: Final = 256 << 20
+# Long enough for the report of a killed worker to expire
+_WAIT_SECONDS: Final = 30.0
 _SHOWN_KEYS: Final = 5
 _SHOWN_STALE_KEYS: Final = 100
 
@@ -38,6 +49,9 @@ _SHOWN_STALE_KEYS: Final = 100
     text="file format: yaml, json, toml or env; by default, the name decides",
 )
 @preview_flags
+@switch("--exit-code", text="with --dry-run or --diff, exit with 1 if any key would change")
+@switch("--wait", text="wait until all workers that report on --prefix use the new settings")
+@duration("--wait-timeout", default=None, text="limit for --wait; 0s is forever (default: 30s)")
 @raw_arguments("<file>")
 @pass_settings
 def import_(
@@ -50,6 +64,9 @@ def import_(
     file_format: str,
     dry_run: bool,
     with_diff: bool,
+    exit_code: bool,
+    wait: bool,
+    wait_timeout: float | None,
     snap: str,
     **flags: Any,
 ) -> None:
@@ -57,9 +74,21 @@ def import_(
 
     Nested mappings become folders. The whole file, which can be up to 256 MiB, is validated before
     anything is written. With --snap, import v2 keys from an etcd 0.4 snapshot instead.
+
+    With --wait, the exit code is 1 if a worker rejects the settings or does not receive them in
+    time, or if no worker reports. The keys are imported in any case.
+
+    Example: pyetcdctl import shop.toml --prefix shop/config/ --prune --wait
     """
+    is_preview = dry_run or with_diff
+    if exit_code and not is_preview:
+        raise bad_arguments("--exit-code requires --dry-run or --diff")
+    if wait_timeout is not None and not wait:
+        raise bad_arguments("--wait-timeout requires --wait")
+    if wait and (is_preview or not prefix):
+        raise bad_arguments("--wait requires --prefix, and cannot be combined with a preview")
     if snap:
-        if prefix or strip_prefix or dry_run or with_diff:
+        if prefix or strip_prefix or is_preview:
             raise bad_arguments("--snap supports neither prefixes nor a preview")
         if prune or file_format:
             raise bad_arguments("--snap supports neither --prune nor --format")
@@ -73,6 +102,8 @@ def import_(
             "--prune requires a --prefix other than /, because it would delete all other keys"
         )
     folder = as_folder(encoded(prefix))
+    if wait:
+        check_folder(folder)
     reader = _read(args[0], file_format, prefix=folder, strip=encoded(strip_prefix))
     # Skip leased keys: a lock key imported without its lease would hold the lock forever.
     wanted = [kv for kv in reader.kvs if not kv.lease]
@@ -81,10 +112,10 @@ def import_(
     named = {kv.key for kv in reader.kvs}
 
     async def action(cluster: ClusterClient) -> None:
+        if wait:
+            await read_states(cluster, folder)  # Without the permission, fail before any write.
         current = await read_each(cluster, [kv.key for kv in wanted])
-        changed = [
-            kv for kv in wanted if kv.key not in current or current[kv.key].value != kv.value
-        ]
+        changed = _differing(wanted, current)
         if reader.lacks_values:
             _check_missing_values([kv.key for kv in changed if kv.key in current])
         plan = [Planned(kv.key, current.get(kv.key), kv) for kv in changed]
@@ -97,20 +128,56 @@ def import_(
             batches = [_pruning_batch(batches, stale)]
         elif folder:
             await _report_stale(cluster, folder, named)
-        if dry_run or with_diff:
+        applied = None
+        if is_preview:
             preview(settings, plan, with_diff=with_diff)
         elif plan:
             common = common_folder([planned.key for planned in plan])
             where = f"into {quoted(common) if common else 'the top level'}"
-            await apply(cluster, batches, "imported", where)
+            applied = await apply(cluster, batches, "imported", where)
         if same := len(wanted) - len(changed):
             click.echo(f"{counted(same)} had the same value")
         if left := [kv.key for kv in reader.kvs if kv.lease]:
             names = ", ".join(map(quoted, left[:_SHOWN_KEYS]))
             more = ", ..." if len(left) > _SHOWN_KEYS else ""
             click.echo(f"left out {counted(len(left))} with a lease: {names}{more}", err=True)
+        if exit_code and plan:
+            raise Failed(Exit.ERROR)
+        if wait:
+            seconds = _WAIT_SECONDS if wait_timeout is None else wait_timeout
+            await _confirm(cluster, folder, wanted, applied, seconds)
 
     with_cluster(settings, action, limited=False)
+
+
+def _differing(wanted: list[KeyValue], stored: dict[bytes, KeyValue]) -> list[KeyValue]:
+    return [kv for kv in wanted if kv.key not in stored or stored[kv.key].value != kv.value]
+
+
+async def _confirm(
+    cluster: ClusterClient,
+    folder: bytes,
+    wanted: list[KeyValue],
+    applied: Applied | None,
+    timeout_seconds: float,
+) -> None:
+    """Print that all workers use the imported keys, or else raise Failed."""
+    hint = "this import has changed nothing"
+    if applied is not None:
+        before = applied.revisions[0] - 1
+        undo = applied.undo or reimport_command(text(folder), before, cluster.settings)
+        hint = f"the import has taken effect; to undo it: {undo}"
+    try:
+        since = applied.revisions[-1] if applied else 0
+        states = await wait_for_workers(cluster, folder, since, timeout_seconds)
+        lost = _differing(wanted, await read_each(cluster, [kv.key for kv in wanted]))
+    except (ClientError, TimeoutError) as error:
+        raise failure(f"cannot read the workers' reports: {describe(error)}", hint=hint) from error
+    if lost:
+        raise failure(f"another client has changed {quoted(lost[0].key)} since the import")
+    if not states.is_complete:
+        raise failure("\n".join(states.lines()), hint=hint)
+    click.echo(states.lines()[0])
 
 
 def _read(name: str, file_format: str, *, prefix: bytes, strip: bytes) -> KeyFileReader:

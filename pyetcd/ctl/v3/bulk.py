@@ -31,6 +31,13 @@ class Planned(NamedTuple):
     after: KeyValue | None
 
 
+class Applied(NamedTuple):
+    """The revisions of a completed change, and the command that undoes it, if there is one."""
+
+    revisions: list[int]
+    undo: str
+
+
 class _Scope(NamedTuple):
     """The key or prefix that one undo command reverts."""
 
@@ -82,7 +89,7 @@ def preview(settings: Settings, plan: Iterable[Planned], *, with_diff: bool) -> 
     click.echo("dry run: nothing was changed", err=True)
 
 
-async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, where: str) -> None:
+async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, where: str) -> Applied:
     """Write the batches in order. Raises Failed or ClientError if a batch fails.
 
     Progress goes to stdout. A summary and an undo command go to stderr, even after a failure.
@@ -90,8 +97,11 @@ async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, whe
     """
     await _validate(cluster, batches)
     scopes = await _undo_scopes(cluster, batches)
+    if len(batches) > 1:
+        total = counted(sum(len(batch.puts) for batch in batches))
+        click.echo(f"writing {total} in {len(batches)} transactions", err=True)
     with deferred_signals() as check_signals:
-        await _write(cluster, batches, scopes, check_signals, verb=verb, where=where)
+        return await _write(cluster, batches, scopes, check_signals, verb=verb, where=where)
 
 
 async def _write(
@@ -102,7 +112,7 @@ async def _write(
     *,
     verb: str,
     where: str,
-) -> None:
+) -> Applied:
     revisions: list[int] = []
     done, has_undo = 0, True
     try:
@@ -136,6 +146,7 @@ async def _write(
             click.echo(f"in total, {verb} {count} {where}", err=True)
             undo = f"to undo this: {_undo(cluster.settings, scopes, revisions)}"
             click.echo(undo if has_undo else "no undo: that requires pyetcd 1.2", err=True)
+    return Applied(revisions, _undo(cluster.settings, scopes, revisions) if has_undo else "")
 
 
 def _may_be_applied(error: BaseException) -> bool:

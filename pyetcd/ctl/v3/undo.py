@@ -32,6 +32,15 @@ def undo_command(
     return key_command(command, name, " ".join(flags))
 
 
+def reimport_command(folder: str, revision: int, settings: Settings) -> str:
+    """Return a shell pipeline that restores a folder's keys, for servers without `revert`."""
+    program, name = " ".join(["pyetcdctl", *_connection(settings)]), quote(folder)
+    return (
+        f"{program} get --prefix --rev={revision} -w json -- {name}"
+        f" | {program} import - --strip-prefix={name} --prefix={name} --prune"
+    )
+
+
 def lacks_undo(error: Refused | NotEtcd) -> bool:
     """Return whether a revert request failed because the server lacks support for `--only`."""
     return lacks_method(error) or "a revision is missing" in str(error)

@@ -148,3 +148,25 @@ def test_user_who_may_not_list_the_prefix_can_import_but_not_prune(etcd, load, c
     output = capfd.readouterr()
     assert "imported 1 key" in output.out
     assert 'you may not list "/app/"' in output.err
+
+
+@pytest.mark.parametrize(
+    ("hosts", "flags", "status"),
+    [
+        ("a, b, c", "--exit-code --prune", 0),
+        ("a, b, x", "--exit-code", 1),
+        ("a, b", "--exit-code --prune", 1),
+        ("a, b, x", "", 0),
+    ],
+)
+def test_exit_code_reveals_drift_only_on_request(etcd, load, hosts, flags, status):
+    before = revision(etcd)
+    assert load(f"hosts: [{hosts}]", "--diff", *flags.split()) == status
+    assert revision(etcd) == before
+
+
+@pytest.mark.parametrize("count", [2, 5])
+def test_large_import_announces_its_total(load, capfd, monkeypatch, count):
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 2)
+    assert load(f"new: {[*range(count)]}") == 0
+    assert ("writing 5 keys in 3 transactions\n" in capfd.readouterr().err) == (count == 5)

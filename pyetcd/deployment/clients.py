@@ -4,11 +4,20 @@ import json
 import re
 from contextlib import suppress
 from pathlib import Path
+from typing import Literal, TypeAlias, TypedDict
 
 from pyetcd.deployment import InitError
 from pyetcd.deployment.draft import Draft
 from pyetcd.deployment.layout import CLIENT_LIST, PENDING_GRANTS, PROXY_LIST
 from pyetcd.deployment.machines import check_name
+
+
+class ReadOnly(TypedDict):
+    read: str
+
+
+# Access to a prefix, which is for reading and writing if it is a plain string
+Grant: TypeAlias = str | ReadOnly
 
 
 class ClientList:
@@ -24,19 +33,19 @@ class ClientList:
         self.users |= dict.fromkeys(self._names(self._proxies), "")
 
     @property
-    def pending_grants(self) -> dict[str, list[str]]:
+    def pending_grants(self) -> dict[str, list[Grant]]:
         """The prefixes that each listed user has yet to get."""
-        with suppress(ValueError, AttributeError):
+        with suppress(ValueError, AttributeError, TypeError, KeyError):
             grants = json.loads(self._draft.text(self._grants).strip() or "{}")
             if all(isinstance(prefixes, list) for prefixes in grants.values()):
                 return {
-                    user: [*map(check_prefix, prefixes)]
+                    user: [*map(_checked, prefixes)]
                     for user, prefixes in grants.items()
                     if self.users.get(user)
                 }
         raise InitError(f'{self._grants} is damaged; expected {{"USER": ["PREFIX"]}}, or no file')
 
-    def set_grant(self, user: str, prefixes: list[str]) -> None:
+    def set_grant(self, user: str, prefixes: list[Grant]) -> None:
         grants = self.pending_grants | {user: prefixes}
         kept = {name: prefixes for name, prefixes in grants.items() if prefixes}
         self._draft.write(
@@ -68,6 +77,28 @@ class ClientList:
             return [check_name(name) for line in lines for name in line.partition("#")[0].split()]
         except InitError as error:
             raise InitError(f"{path}: {error}") from None
+
+
+def permission_of(grant: Grant) -> tuple[Literal["read", "readwrite"], str]:
+    """Return the type of a grant's permission, and its prefix."""
+    return ("readwrite", grant) if isinstance(grant, str) else ("read", grant["read"])
+
+
+def settings_grants(prefix: str) -> list[Grant]:
+    """Return what a worker needs to read settings, and to report on them. Raises InitError."""
+    from pyetcd.client.v3.settings.report import reports_prefix
+
+    try:
+        return [ReadOnly(read=check_prefix(prefix)), reports_prefix(prefix)]
+    except ValueError:
+        raise InitError(
+            f"invalid --settings {prefix!r}: expected a folder, such as app/config/"
+        ) from None
+
+
+def _checked(grant: Grant) -> Grant:
+    check_prefix(permission_of(grant)[1])
+    return grant
 
 
 def check_prefix(prefix: str) -> str:

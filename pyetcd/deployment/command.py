@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
 from pyetcd.deployment.balancers import parse_hosts
-from pyetcd.deployment.clients import check_prefix
+from pyetcd.deployment.clients import Grant, check_prefix, permission_of, settings_grants
 from pyetcd.deployment.command_line import Parser, run_command
 from pyetcd.deployment.draft import locked
 from pyetcd.deployment.folders import ClusterFolder
@@ -55,7 +55,7 @@ usage: pyetcd init NAME=HOST... [--backup-dir LOCATION]
        pyetcd init remove NAME
        take a member off the list, and revoke its certificates
 
-       pyetcd init client USER [--prefix PREFIX]
+       pyetcd init client USER [--prefix PREFIX] [--settings PREFIX]
        issue a certificate that logs in as USER, and grant it the prefix
 
        pyetcd init proxy NAME
@@ -93,6 +93,8 @@ Members on your own machine can share 127.0.0.1, as in node2=127.0.0.1:3379.
                          (default: {DEFAULT_BACKUP_DIR})
   --prefix PREFIX        makes `pyetcd apply` create the user, with a role that
                          can read and write this prefix; can be repeated
+  --settings PREFIX      like --prefix, but the role can only read these
+                         settings, and report which ones its workers use
   --prefer NAME          the member that rebuild-folder follows if the machines
                          disagree
   --by-hand              also prints the commands that install the members
@@ -137,6 +139,7 @@ def _run(arguments: Sequence[str]) -> None:
     parser.add_argument("words", nargs="*")
     parser.add_argument("--backup-dir", "-backup-dir")
     parser.add_argument("--prefix", "-prefix", action="append", default=[], type=check_prefix)
+    parser.add_argument("--settings", "-settings", action="append", default=[])
     parser.add_argument("--by-hand", "-by-hand", action="store_true")
     parser.add_argument("--prefer", "-prefer")
     flags = parser.parse_intermixed_args(arguments)
@@ -144,6 +147,11 @@ def _run(arguments: Sequence[str]) -> None:
         parser.error("--backup-dir is empty")
     if flags.prefix and flags.words[:1] != ["client"]:
         parser.error("--prefix applies only to pyetcd init client")
+    if flags.settings and flags.words[:1] != ["client"]:
+        parser.error("--settings applies only to pyetcd init client")
+    # An explicit --prefix comes last, because it replaces a permission for the same keys.
+    grants = [grant for prefix in flags.settings for grant in settings_grants(prefix)]
+    grants += flags.prefix
     if flags.prefer is not None and flags.words[:1] != ["rebuild-folder"]:
         parser.error("--prefer applies only to pyetcd init rebuild-folder")
     match flags.words:
@@ -153,7 +161,7 @@ def _run(arguments: Sequence[str]) -> None:
             _rebuild(flags.dir, address, flags.prefer)
             return
         case [command, *words] if command in _TAKES:
-            change = _parse_change(command, words, flags.prefix, flags.by_hand) or parser.error(
+            change = _parse_change(command, words, grants, flags.by_hand) or parser.error(
                 f"{command} takes {_TAKES[command]}"
             )
             path = find_cluster(flags.dir)
@@ -172,7 +180,7 @@ def _run(arguments: Sequence[str]) -> None:
             path = flags.dir or Path(DEFAULT_DIR)
             prepare = partial(ClusterFolder.create, path, parse_machines(words), backups)
             change = partial(_after_create, backups=backups, by_hand=flags.by_hand)
-    command_line = repr((flags.words, flags.backup_dir, *flags.prefix))
+    command_line = repr((flags.words, flags.backup_dir, *grants))
     with locked(path) as interrupted:
         if output := interrupted.get(command_line):
             cluster = ClusterFolder(path)
@@ -210,7 +218,7 @@ def _rebuild(given: Path | None, address: str, preferred: str | None) -> None:
 
 
 def _parse_change(
-    command: str, words: list[str], prefixes: list[str], by_hand: bool
+    command: str, words: list[str], grants: list[Grant], by_hand: bool
 ) -> _Change | None:
     """Return the change that a command makes, or None if its arguments are wrong."""
     match command, words:
@@ -221,7 +229,7 @@ def _parse_change(
         case "remove", [name]:
             return partial(_remove, name=name)
         case "client", [user]:
-            return partial(_add_client, user=user, prefixes=prefixes)
+            return partial(_add_client, user=user, grants=grants)
         case "proxy", [name]:
             return partial(_add_proxy, name=name)
         case "balancer", _ if hosts := parse_hosts(" ".join(words)):
@@ -437,11 +445,11 @@ def _describe_folder(cluster: ClusterFolder, folder: Path, holder: str) -> Itera
     yield f"\nEndpoints: {endpoints(cluster.machines)}"
 
 
-def _add_client(cluster: ClusterFolder, user: str, prefixes: list[str]) -> Iterator[str]:
-    if user == "root" and prefixes:
+def _add_client(cluster: ClusterFolder, user: str, grants: list[Grant]) -> Iterator[str]:
+    if user == "root" and grants:
         raise InitError("root has access to all keys; omit --prefix, or choose another name")
     ctl, folder = _ctl(cluster), cluster.add_client(user)
-    cluster.client_list.set_grant(user, prefixes)
+    cluster.client_list.set_grant(user, grants)
     yield from _describe_folder(cluster, folder, "client")
     yield "etcdctl:   --cacert=ca.pem --cert=client.pem --key=client-key.pem"
     yield 'Python:    tls_context(ca_file="ca.pem", cert_file="client.pem",'
@@ -451,10 +459,13 @@ def _add_client(cluster: ClusterFolder, user: str, prefixes: list[str]) -> Itera
     if user == "root":
         yield "\nThis certificate has full access to the cluster."
         return
-    for prefix in prefixes:
+    writable = tuple(grant for grant in grants if isinstance(grant, str))
+    for access, prefix in map(permission_of, grants):
         if prefix[-1].isalnum():
             yield f"\nNote that the prefix {prefix} also covers keys such as {prefix}2/secret."
-    if not prefixes:
+        if access == "read" and prefix.startswith(writable):
+            yield f"\nNote that --prefix also lets {user} change the settings in {prefix}."
+    if not grants:
         if cluster.has_lost_authorities:
             yield f"\nIf the user {user} exists, it keeps its access, so skip the next step."
         yield f"\nCreate the user, and grant it access, for example to the prefix {user}/:\n"
@@ -465,10 +476,10 @@ def _add_client(cluster: ClusterFolder, user: str, prefixes: list[str]) -> Itera
         return
     yield f"  {ctl} user add {user} --no-password"
     yield f"  {ctl} role add {user}"
-    for prefix in prefixes or [f"{user}/"]:
+    for access, prefix in map(permission_of, grants or [f"{user}/"]):
         key = shlex.quote(prefix)
         words = f"--prefix -- {key}" if prefix.startswith("-") else f"{key} --prefix"
-        yield f"  {ctl} role grant-permission {user} readwrite {words}"
+        yield f"  {ctl} role grant-permission {user} {access} {words}"
     yield f"  {ctl} user grant-role {user} {user}"
 
 

@@ -1,15 +1,16 @@
-"""Creates the users and roles that `pyetcd init client --prefix` has asked for.
+"""Creates the users and roles that `pyetcd init client` has asked for.
 
 Each grant is made once, so that no later run undoes a change to its user or role.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from pyetcd.client import ClientError
 from pyetcd.client.v3.admin import Admin
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.cluster import Cluster
+from pyetcd.deployment.clients import Grant, permission_of
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.layout import PENDING_GRANTS
 
@@ -17,10 +18,15 @@ from pyetcd.deployment.layout import PENDING_GRANTS
 def describe(folder: ClusterFolder) -> str:
     """Return what the plan says about the pending grants, or "" if there are none."""
     return "\n".join(
-        f"The user {user} gets the role {user}, which can read and write the keys that start with"
-        f" {' or '.join(prefixes)}"
-        for user, prefixes in folder.client_list.pending_grants.items()
+        f"The user {user} gets the role {user}, which can {', and '.join(_abilities(grants))}"
+        for user, grants in folder.client_list.pending_grants.items()
     )
+
+
+def _abilities(grants: list[Grant]) -> Iterator[str]:
+    for access, verb in ("readwrite", "read and write"), ("read", "read"):
+        if prefixes := [prefix for kind, prefix in map(permission_of, grants) if kind == access]:
+            yield f"{verb} the keys that start with {' or '.join(prefixes)}"
 
 
 def make(folder: ClusterFolder, cluster: Cluster, say: Callable[[str], None]) -> None:
@@ -41,7 +47,7 @@ def make(folder: ClusterFolder, cluster: Cluster, say: Callable[[str], None]) ->
         raise InitError("\n".join(problems))
 
 
-async def _grant(user: str, prefixes: list[str], folder: ClusterFolder, admin: Admin) -> None:
+async def _grant(user: str, prefixes: list[Grant], folder: ClusterFolder, admin: Admin) -> None:
     """Do the steps that are missing. In this order, a role has its user before any permission."""
     users = await admin.user_list()
     holders = [name for name in users if user in await admin.user_get(name)]
@@ -57,5 +63,5 @@ async def _grant(user: str, prefixes: list[str], folder: ClusterFolder, admin: A
         await admin.user_add(user, None)
     if not holders:
         await admin.user_grant_role(user, user)
-    for prefix in prefixes:
-        await admin.role_grant_permission(user, "readwrite", prefix, prefix=True)
+    for access, prefix in map(permission_of, prefixes):
+        await admin.role_grant_permission(user, access, prefix, prefix=True)

@@ -54,7 +54,10 @@ def test_only_listed_users_get_prefixes_and_only_their_latest(tmp_path: Path) ->
     assert listed.pending_grants == {}
 
 
-@pytest.mark.parametrize("prefixes", [["b/", ""], ["b/", " "], ["b/", "*"], ["b/", None], "b/"])
+@pytest.mark.parametrize(
+    "prefixes",
+    [["b/", ""], ["b/", " "], ["b/", "*"], ["b/", None], "b/", [{"read": ""}], [{"write": "b/"}]],
+)
 def test_edited_grant_that_may_cover_too_much_is_refused(tmp_path: Path, prefixes: object) -> None:
     draft = draft_with(tmp_path, "app web", grants={"app": ["a/"], "web": prefixes})
     with pytest.raises(InitError, match=r"invalid prefix|is damaged"):

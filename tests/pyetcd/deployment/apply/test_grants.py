@@ -45,6 +45,20 @@ def test_user_gets_its_prefixes_and_no_password(etcd: Server) -> None:
         call(etcd.url, "auth/authenticate", name="web", password="")
 
 
+def test_settings_can_be_read_and_reported_on_but_not_written(etcd: Server) -> None:
+    init("client", "web", "--settings", "web/config/", "--prefix", "web/data/")
+    assert grants.describe(ClusterFolder(CLUSTER)).endswith(
+        "can read and write the keys that start with web/config.workers/ or web/data/, and read"
+        " the keys that start with web/config/"
+    )
+    make_grants(etcd)
+    assert {permission[:2] for permission in permissions(etcd.client, "web")} == {
+        ("read", "web/config/"),
+        ("readwrite", "web/config.workers/"),
+        ("readwrite", "web/data/"),
+    }
+
+
 def test_later_run_does_not_bring_back_a_deleted_user(etcd: Server) -> None:
     init("client", "web", "--prefix", "web/")
     make_grants(etcd)
@@ -87,6 +101,10 @@ def test_revocation_cancels_a_grant(etcd: Server) -> None:
 def test_mistakes_are_refused_or_pointed_out() -> None:
     create()
     assert "invalid prefix ''" in refusal("client", "web", "--prefix=")
+    assert "expected a folder" in refusal("client", "web", "--settings=web/config")
+    assert "applies only to" in refusal("renew", "--settings=web/")
+    assert "also lets ops change" in init("client", "ops", "--settings=a/b/", "--prefix=a/")
+    assert "also lets" not in init("client", "api", "--settings=a/b/", "--prefix=a/c/")
     assert "without a wildcard" in refusal("client", "web", "--prefix=web/*")
     assert "root has access to all keys" in refusal("client", "root", "--prefix=web/")
     assert "only to pyetcd init client" in refusal("proxy", "web", "--prefix=web/")

@@ -146,12 +146,15 @@ async def wait_for_workers(
             is_settled = states.workers and not states.count(State.BEHIND)
             now = time.monotonic()
             if is_settled or now >= deadline or (has_failed and now >= grace_ends_at):
-                break
+                _warn_of_missing(behind, states)
+                return states
         await cluster.sleep(_POLL_SECONDS)
+
+
+def _warn_of_missing(behind: dict[bytes, str], states: States) -> None:
     for key in sorted(behind.keys() - {worker.key for worker in states.workers}):
         problem = "has stopped reporting, so it has exited or cannot reach the cluster"
         click.echo(f"Warning: {_shown(behind[key])} {problem}", err=True)
-    return states
 
 
 def _reports_folder(folder: bytes) -> bytes:

@@ -120,7 +120,8 @@ class Follower:
         if rejection is None:
             self._used = offered
         used = self._used or Version(snapshot.revision, len(snapshot.values))
-        self.reporter.update(Report(used, rejection and (offered, rejection._reason)))
+        rejected = None if rejection is None else (offered, rejection._reason)
+        self.reporter.update(Report(used, rejected))
 
     def _on_done(self, _: object) -> None:
         if self.reporter is not None:

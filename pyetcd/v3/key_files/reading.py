@@ -124,8 +124,9 @@ class KeyFileReader:
         if is_setting:
             self._alterations.check_name(key, name)
         if may_be_export and (record := _record(name, node)):
-            self._warn_if_ambiguous(name, node)
-            if is_setting:
+            if _fields(node).keys() == {"text"}:
+                self._warn_of_ambiguous_record(name, node.line)
+            elif is_setting:
                 self._alterations.add_record(key)
             yield self._add(record, node.line)
             return
@@ -139,13 +140,12 @@ class KeyFileReader:
         else:
             self.warnings[_MAX_WARNINGS:] = ["further warnings are not shown"]
 
-    def _warn_if_ambiguous(self, name: str, record: Node) -> None:
+    def _warn_of_ambiguous_record(self, name: str, line: int) -> None:
         """Warn that `name: {text: x}` may be nested data, as `export` never uses this form."""
-        if isinstance(record.content, dict) and record.content.keys() == {"text"}:
-            self._warn(
-                f'line {record.line}: "text" is taken as the value of {excerpt(name)}; to store it'
-                f" under its own key, name it {excerpt(f'{name}/text')} at the top level"
-            )
+        self._warn(
+            f'line {line}: "text" is taken as the value of {excerpt(name)}; to store it'
+            f" under its own key, name it {excerpt(f'{name}/text')} at the top level"
+        )
 
     def _flatten(self, name: bytes, root: Node) -> Steps[None]:
         # Use an explicit stack, because aliases can nest more deeply than `MAX_DEPTH`.

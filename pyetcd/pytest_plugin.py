@@ -1,6 +1,7 @@
 """pytest fixtures that provide etcd servers. docs/use/testing.md shows how to use them.
 
-The rest of pyetcd is imported only if a test uses a fixture, so other suites are not slowed down.
+The rest of pyetcd is imported only if a suite uses a fixture or sets `etcd_settings`, so other
+suites are not slowed down.
 Fixtures are annotated with `Generator`, the only type from which editors infer a fixture's value.
 This module must work with pytest 6, because even unrelated projects with an old pytest load it.
 """
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from pluggy import Result
 
     from pyetcd.testing import Cluster, Server
+    from pyetcd.testing.application import Application
     from pyetcd.testing.leaks import LeakCheck
 
 _FIXTURES: Final = {"etcd_server", "etcd_factory", "etcd_cluster_factory"}
@@ -39,10 +41,17 @@ _last_tests: Final[WeakKeyDictionary[Server, str]] = WeakKeyDictionary()
 _leak_checks: Final[dict[Server, LeakCheck]] = {}
 # The sessions in which a fixture with a scope wider than one test has used `etcd_server`
 _with_programs: Final[WeakSet[pytest.Session]] = WeakSet()
+# The name of the `_WithSettings` plugin
+_WITH_SETTINGS: Final = "etcd_settings"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options that replace the in-process server with an external one."""
+    """Add the options that replace the in-process server with an external one, or fill it."""
+    parser.addini(
+        "etcd_settings",
+        "FILE PREFIX: start etcd before any import, and store this file in it before each test",
+        type="linelist",
+    )
     group = parser.getgroup("etcd")
     group.addoption(
         "--etcd-url", metavar="URL", help="use this running server, and delete all of its keys"
@@ -75,12 +84,58 @@ class _OwnModules:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """Disable assertion rewriting for pyetcd before the first conftest.py imports it."""
+    """Prepare for the first imports, by conftest.py or by a plugin such as pytest-django."""
     sys.meta_path.insert(0, _OwnModules)
     early_config.add_cleanup(partial(sys.meta_path.remove, _OwnModules))
+    _connect_application(early_config, is_early=True)
+
+
+class _WithSettings:
+    """A plugin that is only registered if the option `etcd_settings` is set."""
+
+    def __init__(self, application: Application) -> None:
+        self.application = application
+
+    @pytest.fixture(autouse=True)
+    def _etcd_settings(self, etcd_server: Server, request: pytest.FixtureRequest) -> None:
+        """Start every test from the settings file, even if it does not ask for `etcd`."""
+        if etcd_server is not self.application.server:
+            pytest.fail("etcd_settings does not work with your own etcd_server", pytrace=False)
+        if "etcd" in request.fixturenames:
+            request.getfixturevalue("etcd")
+        else:
+            _revive(etcd_server)
+            _reset(etcd_server, request)
+
+
+def _connect_application(config: pytest.Config, *, is_early: bool) -> None:
+    """Start the server now if `etcd_settings` is set, and store the settings in it."""
+    lines = config.getini("etcd_settings")
+    if not lines or _application(config) is not None:
+        return
+    from pyetcd.client import ClientError
+    from pyetcd.testing.application import Application, read_files
+
+    started = ExitStack()
+    config.add_cleanup(started.close)
+    folder = config.inipath.parent if config.inipath else config.rootpath
+    try:
+        kvs = read_files(lines, folder, lambda text: _warn([text]))
+        server = started.enter_context(_make_server(config, is_early=is_early))
+        application = started.enter_context(Application.connected(server, kvs))
+    except (ValueError, RuntimeError, OSError, ClientError) as error:
+        raise pytest.UsageError(f"etcd_settings: {error}") from error
+    config.pluginmanager.register(_WithSettings(application), _WITH_SETTINGS)
+
+
+def _application(config: pytest.Config) -> Application | None:
+    plugin: _WithSettings | None = config.pluginmanager.getplugin(_WITH_SETTINGS)
+    return plugin.application if plugin else None
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    # If a conftest.py loads this plugin, this is the first opportunity.
+    _connect_application(config, is_early=False)
     config.addinivalue_line(
         "markers", "etcd_faults(seed): delay or drop etcd's responses, and change leaders"
     )
@@ -149,8 +204,11 @@ def etcd_server(pytestconfig: pytest.Config) -> Generator[Server, None, None]:
     """A server shared by the whole test session. Most tests should use `etcd`, which resets it."""
     from pyetcd.testing.leaks import LeakCheck
 
-    with _make_server(pytestconfig) as server:
-        _leak_checks[server] = LeakCheck(server)
+    application = _application(pytestconfig)
+    with nullcontext(application.server) if application else _make_server(pytestconfig) as server:
+        _leak_checks[server] = LeakCheck(
+            server, application.find_watches() if application else list
+        )
         yield server
         _warn(_leak_checks.pop(server).end_session())
 
@@ -161,25 +219,16 @@ def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Serve
 
     Connect to `etcd.url`, or use the ready-made `etcd.client`. The server is shared between tests
     and reset before each one. The fixture warns if a test leaks a watch or a thread.
+
+    With the option `etcd_settings`, the server has the keys of that file instead of none.
     """
     from pyetcd.testing.leaks import LeakCheck
 
-    etcd_server.end_faults()
-    if etcd_server.is_paused:
-        etcd_server.resume()
-    if not etcd_server.is_running:
-        etcd_server.start()
+    _revive(etcd_server)
     # The server has no leak check yet if a project has overridden `etcd_server`.
     leaks = _leak_checks.get(etcd_server) or LeakCheck(etcd_server)
     leaks.begin_test()
-    last_test = _last_tests.get(etcd_server, "")
-    _last_tests[etcd_server] = request.node.nodeid
-    try:
-        etcd_server.reset()
-    except RuntimeError as error:
-        error.add_note(f"The last test that used the server is {last_test}.")
-        raise
-    _servers[request.node] = [etcd_server]
+    _reset(etcd_server, request)
     earlier_routes = list(etcd_server._routes)
     try:
         with _logged(), _faults(request, etcd_server):
@@ -191,6 +240,26 @@ def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Serve
         _warn(leaks.end_test(request.node.nodeid, has_program=request.session in _with_programs))
     finally:
         etcd_server._close_links(keep=earlier_routes)
+
+
+def _revive(server: Server) -> None:
+    """Undo the faults of the previous test."""
+    server.end_faults()
+    if server.is_paused:
+        server.resume()
+    if not server.is_running:
+        server.start()
+
+
+def _reset(server: Server, request: pytest.FixtureRequest) -> None:
+    last_test = _last_tests.get(server, "")
+    _last_tests[server] = request.node.nodeid
+    try:
+        (_application(request.config) or server).reset()
+    except RuntimeError as error:
+        error.add_note(f"The last test that used the server is {last_test}.")
+        raise
+    _servers[request.node] = [server]
 
 
 @pytest.fixture
@@ -267,14 +336,18 @@ def _announce(config: pytest.Config) -> None:
     OtherProcess.announce = staticmethod(announce)
 
 
-def _make_server(config: pytest.Config, *flags: str, tls: bool = False) -> Server:
+def _make_server(
+    config: pytest.Config, *flags: str, tls: bool = False, is_early: bool = False
+) -> Server:
     from pyetcd.testing import Server
     from pyetcd.testing.remote import Remote
 
-    url = config.getoption("--etcd-url")
+    # Before the first conftest.py has been imported, `getoption` does not work yet.
+    options = config.known_args_namespace if is_early else config.option
+    url = options.etcd_url
     _announce(config)
     if not url:
-        return Server(*flags, tls=tls, command=config.getoption("--etcd-exec"))
+        return Server(*flags, tls=tls, command=options.etcd_exec)
     if flags or tls:
         pytest.skip("the test needs a server with its own flags; run it without --etcd-url")
     return Server(backend=Remote(url))

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 from pyetcd.base.parsers.go_duration import parse_duration
+from pyetcd.client import sandbox
 from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.errors import BadSetting
 from pyetcd.client.settings import ConnectionSettings
@@ -30,11 +31,20 @@ def read_settings(defaults: ConnectionSettings) -> ConnectionSettings:
     for name, default in vars(defaults).items():
         if name == "tls_hint":
             continue
-        spellings = (_PREFIX + spelling for spelling in (name.upper(), *_ALIASES.get(name, ())))
-        variable = next(filter(os.environ.get, spellings), None)
+        variable = next(filter(os.environ.get, _spellings(name)), None)
         values[name] = default if variable is None else _parse(variable, default)
     values["endpoints"] = ",".join(values["endpoints"].split())
     return ConnectionSettings(**values)
+
+
+def variable_names() -> list[str]:
+    """Return the variables that `read_settings` reads."""
+    names = [name for name in vars(ConnectionSettings()) if name != "tls_hint"]
+    return [variable for name in names for variable in _spellings(name)]
+
+
+def _spellings(name: str) -> list[str]:
+    return [_PREFIX + spelling for spelling in (name.upper(), *_ALIASES.get(name, ()))]
 
 
 def read_arguments(
@@ -45,7 +55,7 @@ def read_arguments(
     Raises BadSetting.
     """
     defaults = ConnectionSettings(command_timeout=timeout_seconds)
-    settings = read_settings(defaults).with_client_folder(warn)
+    settings = sandbox.confine(read_settings(defaults)).with_client_folder(warn)
     if not settings.has_password:
         raise BadSetting(
             f"the user {settings.user} has no password; set ETCDCTL_PASSWORD, or unset"

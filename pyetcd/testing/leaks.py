@@ -27,8 +27,10 @@ class LeakCheck:
     any test. Such resources only count as leaks if they remain after the program has stopped.
     """
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, expected: Callable[[], list[str]] = list) -> None:
+        """`expected` returns the watched keys that are never leaks."""
         self._server = server
+        self._expected = expected
         self._before: list[Resource] = []
         # Maps each possible leak to the test that first left it behind.
         self._suspects: dict[Resource, str] = {}
@@ -65,7 +67,7 @@ class LeakCheck:
         found: list[Resource] = []
         if self._server.is_running and not self._server.is_paused:
             with suppress(SkipTest):  # Only in-process servers can list their watches.
-                found += watched()
+                found += [key for key in watched() if key not in self._expected()]
         found += [
             thread for thread in threading.enumerate() if not thread.name.startswith(_OTHER_THREADS)
         ]

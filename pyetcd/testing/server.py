@@ -1,9 +1,10 @@
 """An etcd server for tests, in this process or in another one."""
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 from unittest import SkipTest
 from urllib.parse import urlsplit
+from weakref import WeakSet
 
 from pyetcd.testing import gateway
 from pyetcd.testing.certificates import certificates
@@ -20,6 +21,15 @@ if TYPE_CHECKING:
 
 # The implementations of a server. `Server` checks that their methods are called in a valid order.
 Backend: TypeAlias = "InProcess | Executable | Remote"
+
+_started: Final["WeakSet[Server]"] = WeakSet()
+
+
+def addresses() -> set[str]:
+    """Return the `HOST:PORT` of each test server of this process, and of each of its links."""
+    urls = [url for server in _started for url in (server.url, server._backend.url)]
+    urls += [route.url for server in _started for route in server._routes]
+    return {urlsplit(url).netloc for url in urls}
 
 
 class _WatchedKeys(list[str]):
@@ -118,6 +128,7 @@ class Server(Startable):
         if self.is_running:
             raise RuntimeError(f"the etcd server {self.name} is already running")
         self._backend.start()
+        _started.add(self)
         self.is_running = True
         self._update_routes()
 
@@ -156,6 +167,7 @@ class Server(Startable):
         try:
             self._warn_of_unused_fault()
         finally:  # The call above can raise if warnings are treated as errors.
+            _started.discard(self)
             self._close_links()
             self.end_faults()
             self._set_password("")

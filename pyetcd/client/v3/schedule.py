@@ -18,14 +18,14 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from pyetcd.client.errors import ClientError, Closed, Refused, Unavailable
+from pyetcd.client.v3.deletion import watch_for_deletion
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.kv import execute, read
 from pyetcd.client.v3.lease import Lease
 from pyetcd.client.v3.lease_calls import LeaseCalls
 from pyetcd.client.v3.lock import Lock
 from pyetcd.client.v3.tenure import LeaseLost
-from pyetcd.client.v3.watch import Compacted, EventStream
-from pyetcd.client.v3.wire import Compare, Get, KeyValue, Put, Txn, range_of
+from pyetcd.client.v3.wire import Compare, Get, KeyValue, Put, Txn
 
 log = logging.getLogger(__name__)
 
@@ -99,7 +99,7 @@ class Schedule:
             last = next(iter(listing.kvs), None)
             if last is None or not await self._wait(leadership, last, listing.revision):
                 return await self._claim_run(leadership, last)
-        except (Unavailable, Compacted) as error:
+        except Unavailable as error:
             log.info("the job %s will read its schedule again: %s", self._name, error)
             await asyncio.sleep(_RETRY_SECONDS)
         except Refused as error:
@@ -107,7 +107,7 @@ class Schedule:
         return False
 
     async def _wait(self, leadership: Lock, last: KeyValue, revision: int) -> bool:
-        """Wait for a change, a checkpoint or the next run. Return False if that is already due."""
+        """Wait for a deletion, a checkpoint or the next run. Return False if that is already due."""
         if last.value == self._claim and _now() >= self._due:
             return False
         status = await LeaseCalls(self._gateway).lease_time_to_live(last.lease)
@@ -126,11 +126,9 @@ class Schedule:
         ):
             await self._move(leadership, last, claim, seconds_left)
             return True
-        wait_seconds = min(seconds_left, _CHECKPOINT_SECONDS)
-        key_range = range_of(self._key, False)
-        async with EventStream(self._gateway, key_range, 0, wait_seconds, after=revision) as events:
-            with suppress(TimeoutError):
-                await events.wait()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(seconds_left, _CHECKPOINT_SECONDS)):
+                await watch_for_deletion(self._gateway, self._key, revision, is_own=True)
         return True
 
     async def _move(

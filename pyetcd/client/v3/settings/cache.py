@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.base.system.files import Replacement
+from pyetcd.client import sandbox
 from pyetcd.client.v3.settings.snapshot import Snapshot
 
 log = logging.getLogger(__name__)
@@ -30,7 +31,7 @@ class CacheFile:
     def __init__(self, path: str | os.PathLike[str], prefix: str, endpoints: Iterable[str]) -> None:
         if not Path(path).name:
             raise ValueError(f"cache_file must name a file, not {path!r}")
-        self.path = Path(os.path.expanduser(path)).absolute()
+        self.path = sandbox.relocate(Path(os.path.expanduser(path)).absolute())
         # Whether the last `save` has failed
         self.is_behind = False
         self._prefix = prefix

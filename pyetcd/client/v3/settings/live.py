@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any, Final, Generic, Self, TypeVar
 
 from pyetcd.base.system import real_time as time
+from pyetcd.client import sandbox
 from pyetcd.client.endpoints import check_wait
 from pyetcd.client.errors import ClientError, Closed
 from pyetcd.client.exchange import complete
@@ -55,6 +56,7 @@ class LiveSettings(Generic[T]):
         self._is_closed = False
         self._followers = PerProcess(self._create_follower)
         self._check_fork_at = 0.0
+        sandbox.track(self)
 
     @property
     def value(self) -> T:

@@ -231,7 +231,7 @@ def test_blocking_job_stops_at_once_between_its_runs(etcd, caplog):
     runs = SimpleQueue()
     with Client(etcd.url) as client, client.run_every(NAME, 3600, runs.put, ttl_seconds=1000):
         runs.get(timeout=30)
-        wait_for(lambda: KEY in etcd.watched(), 30, "the watch")
+        assert client.leader(NAME) is not None
     assert etcd.client.leader(NAME) is None
     assert "the job" not in caplog.text
 

@@ -157,7 +157,7 @@ async def _catch_up(settings: LiveSettings[Any]) -> None:
     get = Get(settings._prefix, prefix=True)
     try:
         async with asyncio.timeout(PATIENCE_SECONDS):
-            # A reset reuses revisions, so only the keys themselves show which history they are from.
+            # A reset reuses revisions, so only the keys show which history they are from.
             while not settings._is_closed:
                 listing = await gateway.until_answered(lambda: read(gateway, get))
                 if mirror.kvs == {kv.key: kv for kv in listing.kvs}:

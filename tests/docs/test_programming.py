@@ -25,6 +25,7 @@ pytestmark = pytest.mark.timeout(240)
 
 RAFT_LIBRARY = (ROOT / "raft" / "README.md").read_text()
 SECURE = re.compile(r"^### Connect to a secure cluster\n.*?(?=^#+ |\Z)", re.MULTILINE | re.DOTALL)
+WITH_SETTINGS = re.compile(r"(?ms)^## Test an application with settings.*?(?=^## )")
 
 
 def split_page(name: str) -> tuple[str, str]:
@@ -99,8 +100,30 @@ def test_client_pages_name_all_methods() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("line", "output"),
+    [
+        ("discount = 0", ["3 passed*"]),
+        ("discuont = 0.1", ["E *InvalidSettings: *discuont*", "1 failed, 2 passed*"]),
+        ('discount = "none"', ["E *InvalidSettings: *discount*", "1 error*"]),
+    ],
+)
+def test_testing_page_checks_a_settings_file(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, line: str, output: list[str]
+) -> None:
+    (section,) = WITH_SETTINGS.findall(manual_page("testing.md"))
+    application, options, tests = (block.text for block in blocks(section))
+    pytester.makepyfile(shop=application, test_shop=tests)
+    pytester.makefile(".ini", pytest=options)
+    pytester.makefile(".toml", settings=f'greeting = "Hello"\n{line}')
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    result = pytester.runpytest_subprocess("-q", "-Werror", "-p", "pyetcd.pytest_plugin")
+    result.stdout.fnmatch_lines(output)
+
+
+@pytest.mark.slow
 def test_examples_of_testing_page_pass(reader: Reader, tmp_path: Path) -> None:
-    page = manual_page("testing.md")
+    page = WITH_SETTINGS.sub("", manual_page("testing.md"))
     code = [block.text for block in blocks(page) if block.language == "python"]
     for number, text in enumerate(code):
         (tmp_path / f"test_{number or 'config'}.py").write_text(text)

@@ -107,7 +107,7 @@ class Schedule:
         return False
 
     async def _wait(self, leadership: Lock, last: KeyValue, revision: int) -> bool:
-        """Wait for a deletion, a checkpoint or the next run. Return False if that is already due."""
+        """Wait for a deletion, a checkpoint or the next run. Return False if that is due."""
         if last.value == self._claim and _now() >= self._due:
             return False
         status = await LeaseCalls(self._gateway).lease_time_to_live(last.lease)

@@ -13,7 +13,8 @@ APP = """
 from pyetcd.client import Client
 
 client = Client.from_environment()
-config = client.settings("app/config/", lambda keys: keys["db/port"] and keys, cache_file=CACHE)
+parse = lambda keys: keys["db/port"] and keys
+config = client.settings("app/config/", parse, cache_file=CACHE, report=True)
 FILE = {"greeting": "Hello", "db/port": "5432"}
 """
 ISOLATED = """
@@ -100,7 +101,8 @@ from pyetcd.client import Client
 
 def test_here_and_in_other_processes():
     assert (config.value, os.environ["HOME"]) == (FILE, {str(project.path)!r})
-    subprocess.run([sys.executable, "-c", "from app import *; assert config.value == FILE"], check=True)
+    program = "from app import *; assert config.value == FILE"
+    subprocess.run([sys.executable, "-c", program], check=True)
     command = [sys.executable, "-m", "pyetcd.ctl", "get", "app/config/greeting"]
     result = subprocess.run(command, capture_output=True, text=True)
     assert (result.stdout.split(), result.stderr) == (["app/config/greeting", "Hello"], "")

@@ -16,6 +16,17 @@ class ChildrenRequest(RareMessage):
     folder: bytes = field(1, bytes)  # any prefix; empty for all keys
     start: bytes = field(2, bytes)
     end: bytes = field(3, bytes)  # empty to list the rest of the folder
+    # Add each key's preview, time and user, and replace the subfolders with their keys if the whole
+    # folder fits on one page.
+    previews: bool = field(4, bool)
+
+
+class Preview(RareMessage):
+    """A short part of a value."""
+
+    part: bytes = field(1, bytes)
+    offset: int = field(2, INT64)  # where the part starts in the value
+    size: int = field(3, INT64)  # the length of the whole value
 
 
 class Child(RareMessage):
@@ -25,6 +36,10 @@ class Child(RareMessage):
     count: int = field(2, INT64)  # the number of keys in a folder; 0 for a key
     mod_revision: int = field(3, INT64)  # 0 for a folder
     size: int = field(4, INT64)  # bytes counted towards the quota; only set in `UsageResponse`
+    # Only set for a key, and only if the request asks for previews
+    preview: Preview | None = field(5, Preview)
+    time: int = field(6, INT64)  # Unix time of the last change; 0 if unknown
+    user: str = field(7, str)
 
 
 class ChildrenResponse(RareMessage):

@@ -7,6 +7,7 @@ etcd has no such messages. `range_end` and `serializable` have the same meaning 
 from enum import IntEnum
 from typing import Final
 
+from pyetcd.protocol.messages.browse import Preview
 from pyetcd.protocol.messages.kv import EventType, KeyValue
 from pyetcd.protocol.messages.message import INT64
 from pyetcd.protocol.messages.rare import RareMessage, field
@@ -47,6 +48,7 @@ class ChangesRequest(RareMessage):
     limit: int = field(6, INT64)
     keys_only: bool = field(7, bool)
     serializable: bool = field(8, bool)
+    previews: bool = field(9, bool)  # Add a short part of each old and new value, for the web UI.
 
 
 class HistoryEvent(RareMessage):
@@ -57,6 +59,9 @@ class HistoryEvent(RareMessage):
     time: int = field(3, INT64)  # 0 if unknown
     user: str = field(4, str)  # empty if authentication was disabled
     lease_ended: bool = field(5, bool)  # The key was deleted because its lease expired.
+    # Only set if the request asks for previews, and the key had a value that is still known
+    before: Preview | None = field(6, Preview)
+    after: Preview | None = field(7, Preview)
 
 
 class ChangesResponse(RareMessage):

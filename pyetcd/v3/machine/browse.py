@@ -21,6 +21,8 @@ from pyetcd.protocol.messages.browse import (
 from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.protocol.v3_errors import INVALID_ARGUMENT, V3Error
 from pyetcd.v3.machine.permissions import KeyRange, KeyRanges
+from pyetcd.v3.machine.previews import preview
+from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.store.keys import Keys, end_of_prefix
 from pyetcd.v3.store.version import Version, without_value
 
@@ -48,6 +50,24 @@ def children(keys: Keys, request: ChildrenRequest, readable: KeyRanges) -> Child
         version = None if count else keys.get(name)
         found.append(Child(name, count, 0 if version is None else version.mod_revision))
     return ChildrenResponse(found)
+
+
+def children_with_previews(
+    keys: Keys, times: RevisionTimes, request: ChildrenRequest, readable: KeyRanges
+) -> ChildrenResponse:
+    """Like `children`, for a request that asks for previews."""
+    ranges = readable.within(request.folder, end_of_prefix(request.folder))
+    is_whole = not request.start and not request.end
+    if is_whole and sum([keys.count(*part) for part in ranges]) <= PAGE_CHILDREN:
+        response = ChildrenResponse([Child(key) for part in ranges for key in keys.names(*part)])
+    else:
+        response = children(keys, request, readable)
+    for child in response.children:
+        if not child.count and (version := keys.get(child.key)) is not None:
+            time, user = times.origin_of(version.mod_revision)
+            child.mod_revision, child.time, child.user = version.mod_revision, time, user or ""
+            child.preview = preview(version.value)
+    return response
 
 
 def outline(

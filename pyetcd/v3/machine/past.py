@@ -20,6 +20,7 @@ from pyetcd.protocol.messages.history import (
 from pyetcd.protocol.messages.kv import EventType
 from pyetcd.v3.machine.commands import Revert, Undo
 from pyetcd.v3.machine.permissions import KeyRanges
+from pyetcd.v3.machine.previews import PREVIEW_BYTES, preview_change
 from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
@@ -107,14 +108,15 @@ class Changes:
                 version = version.previous
                 yield
             return
-        position = self._last
-        while position >= max(self._first, oldest):
-            start = max(position - STEP + 1, oldest, 1)
-            for version in reversed([*self._store.history.between(start, position)]):
+        # A step covers a number of changes rather than of revisions, which can be of any size.
+        history = self._store.history
+        first, _ = history.positions_since(max(self._first, oldest))
+        last, _ = history.positions_since(self._last + 1)
+        for end in range(last, first, -STEP):
+            for version in reversed([*history.at_positions(max(end - STEP, first), end)]):
                 if is_between(version.key, self._request.key, self._request.range_end):
                     if not self._add(version):
                         return
-            position = start - 1
             yield
 
     def _add(self, version: Version) -> bool:
@@ -131,8 +133,12 @@ class Changes:
         if len(self.found) == self._limit or self._size > MAX_BYTES:
             self.more = True
             return False
-        self.found.append(describe(version, self._times, keys_only=self._request.keys_only))
-        self._size += version.size
+        event = describe(version, self._times, keys_only=self._request.keys_only)
+        self._size += version.size - len(version.value) + len(event.kv.value)
+        if self._request.previews:
+            event.before, event.after = preview_change(version, self._store.compact_revision)
+            self._size += 2 * PREVIEW_BYTES
+        self.found.append(event)
         return True
 
 

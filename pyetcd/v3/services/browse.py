@@ -38,7 +38,12 @@ class BrowseService(WaitingService):
 
     async def children(self, request: ChildrenRequest, call: Call) -> Message:
         """Return the first page of a folder's children."""
-        response = browse.children(self.store.keys, request, self.guard.readable(call))
+        keys, readable = self.store.keys, self.guard.readable(call)
+        if request.previews:
+            times = self.state.revision_times
+            response = browse.children_with_previews(keys, times, request, readable)
+        else:
+            response = browse.children(keys, request, readable)
         return divided_listing(response, "children")
 
     async def outline(self, request: ChildrenRequest, call: Call) -> Message:

@@ -33,6 +33,7 @@ from pyetcd.server.commands import Sync, version_of
 from pyetcd.v3.machine.clocks import SECOND
 from pyetcd.v3.machine.commands import Revert, Undo
 from pyetcd.v3.machine.past import MAX_ITEMS, Changes, Comparison, count_examined
+from pyetcd.v3.machine.previews import PREVIEW_BYTES
 from pyetcd.v3.machine.revert_plan import RevertPlan
 from pyetcd.v3.machine.revision_times import UncertainTime
 from pyetcd.v3.services.coroutines import until
@@ -86,7 +87,8 @@ class HistoryService(WaitingService):
         if not request.serializable:
             await self.catch_up(request, call)
         found = min(request.limit or MAX_ITEMS, MAX_ITEMS, self.store.history.count_since(1))
-        charge_work(call, ITEM_BYTES * max(found, 0))
+        item_bytes = ITEM_BYTES + (2 * (ITEM_BYTES + PREVIEW_BYTES) if request.previews else 0)
+        charge_work(call, item_bytes * max(found, 0))
         changes = Changes(self.store, self.state.revision_times, request)
         await self._read_past(request, call, changes.steps())
         return ChangesResponse(self.header(), changes.found, changes.more)

@@ -94,6 +94,16 @@ def test_changes_are_those_between_the_revisions(history: History) -> None:
         ]
 
 
+def test_large_revision_is_searched_in_several_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(past, "STEP", 2)
+    store = Store()
+    for number in range(10):
+        store.put(PutRequest(b"k%d" % number))
+    store.delete_range(DeleteRangeRequest(b"k", b"l"))
+    request = ChangesRequest(b"a", b"b", min_revision=store.revision)
+    assert len([*Changes(store, RevisionTimes(), request).steps()]) == 5
+
+
 def test_changes_end_at_the_compacted_revision_before_it_is_freed(history: History) -> None:
     """A single key also has the version that was current at that revision."""
     for oldest in range(2, 13):

@@ -277,6 +277,7 @@ def test_listings_are_those_of_a_cluster_that_has_only_the_readable_keys(monkeyp
     for folder in (b"", b"l/", b"l/m/"):
         pages = every(browse.ChildrenRequest, folder=[folder], start=[b"", b"l/2"], end=[b"", b"z"])
         requests += product(["Browse.Children", "Browse.Outline"], pages)
+        requests.append(("Browse.Children", browse.ChildrenRequest(folder, previews=True)))
         requests.append(("Browse.Usage", browse.UsageRequest(folder)))
 
     def listings(stored: list[bytes], readable: list[bytes]) -> list[Any]:

@@ -54,6 +54,35 @@ def write_keys() -> None:
             client.delete(key)
 
 
+def write_settings() -> None:
+    """Write a shop's settings, mistype one of them, and report that as its workers would."""
+    settings = {
+        "allowed_hosts/0": "shop",
+        "allowed_hosts/1": "api",
+        "db/host": "10.0.0.7",
+        "db/port": "5432",
+        "discount": "0.1",
+        "greeting": "Welcome",
+    }
+    with Client(f"http://127.0.0.1:{BASE_PORT}") as client:
+        for name, value in settings.items():
+            client.put(f"shop/config/{name}", value)
+        accepted = client.put("shop/config/greeting", "Welcome to our winter sale")
+        mistyped = client.put("shop/config/discount", "20%")
+        fields = [{"name": "discount", "kind": "float_parsing"}]
+        rejected = {"revision": mistyped, "keys": len(settings), "fields": fields}
+        report = json.dumps({"revision": accepted, "keys": len(settings), "rejected": rejected})
+        for worker in ("web1:4127", "web1:4128", "web2:3310", "web2:3311"):
+            client.put(f"shop/config.workers/{worker}:0", report, ttl_seconds=600)
+
+
+def show_settings(page: Page) -> None:
+    """Show a folder with its workers' state and its recent changes."""
+    page.goto(f"{page.url}#/keys/shop/config/")
+    for text in ("4 workers rejected it", "Recent changes", "6 keys ·"):
+        page.get_by_text(text).wait_for()
+
+
 def show_election(page: Page) -> None:
     """Kill the leader, and wait until the page has told how another one was elected."""
     page.get_by_label("Write some keys").check()
@@ -64,20 +93,24 @@ def show_election(page: Page) -> None:
 
 def show_history(page: Page) -> None:
     """Show what a revision has changed in a key."""
-    page.get_by_role("link", name="Keys").click()
-    for name in ("config", "shop", "database.json"):
-        page.get_by_role("treeitem", name=name).click()
+    page.goto(f"{page.url}#/keys/config/shop/database.json")
     page.get_by_text("Revision 3 changed").click()
+    page.get_by_role("button", name="Undo this change").wait_for()
 
 
 def main() -> None:
     """Make all pictures."""
     with local_cluster(), sync_playwright() as playwright:
         write_keys()
+        write_settings()
         browser = playwright.chromium.launch(
             executable_path=shutil.which("chromium"), args=["--no-sandbox"]
         )
-        for name, show, height in (("keys", show_history, 800), ("cluster", show_election, 860)):
+        for name, show, height in (
+            ("keys", show_history, 860),
+            ("settings", show_settings, 860),
+            ("cluster", show_election, 860),
+        ):
             page = browser.new_page(viewport={"width": 1120, "height": height})
             page.goto(f"http://127.0.0.1:{BASE_PORT - 1}/")
             show(page)

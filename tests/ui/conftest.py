@@ -10,13 +10,12 @@ import pytest
 
 from scripts.harness.processes import wait_for
 from tests.cluster.local_cluster import LocalCluster
+from tests.ui.actions import TIMEOUT_MILLISECONDS
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, BrowserContext, Page
 
     from pyetcd.testing import Server
-
-TIMEOUT_MILLISECONDS = 30_000
 
 
 @pytest.fixture(scope="module")

@@ -13,6 +13,11 @@ def put(etcd, key, value="") -> None:
     call(etcd.url, "kv/put", key=encode(key), value=encode(value))
 
 
+def put_together(etcd, values, **options) -> None:
+    puts = [{"key": encode(key), "value": encode(value)} for key, value in values.items()]
+    call(etcd.url, "kv/txn", success=[{"request_put": request | options} for request in puts])
+
+
 def delete(etcd, key, range_end=b"") -> None:
     call(etcd.url, "kv/deleterange", key=encode(key), range_end=encode(range_end))
 

@@ -43,7 +43,7 @@ def test_certificate_user_is_offered_only_what_it_may_do_and_survives_a_member(i
         header.get_by_text("auditor", exact=True).wait_for()
         statuses = set()
         page.on("response", lambda response: statuses.add(response.status))
-        page.get_by_text("crimson").wait_for()
+        page.locator("pre").get_by_text("crimson").wait_for()
         assert re.search(r"node1\.pyetcd\.test.*\ncluster [0-9a-f]+\n", header.inner_text())
         assert not {"Edit", "Delete"} & buttons(page)
         assert not page.get_by_role("button", name="Copy link").count()
@@ -80,7 +80,7 @@ def test_certificate_user_is_offered_only_what_it_may_do_and_survives_a_member(i
         header.get_by_role("button", name="Switch user").click()
         log_in(page, "root", init_cluster.deployment.root_password)
         header.get_by_role("link", name="Load").wait_for()
-        for width in (760, 1010):
+        for width in (760, 1010, 1110):
             page.set_viewport_size({"width": width, "height": 700})
             assert page.get_by_role("navigation").evaluate(
                 "nav => nav.scrollWidth <= nav.clientWidth"

@@ -187,7 +187,7 @@ def test_keyboard_navigates_from_the_search_to_a_key(etcd, page):
     page.get_by_role("option", name="/b/color").wait_for()
     for key in ("ArrowDown", "ArrowDown", "Enter"):
         page.keyboard.press(key)
-    page.get_by_text("blue").wait_for()
+    page.locator("pre").get_by_text("blue").wait_for()
 
 
 @pytest.mark.extended
@@ -309,12 +309,12 @@ def test_open_pages_see_each_others_changes(etcd, context):
     pages = [context.new_page(), context.new_page()]
     for page in pages:
         page.goto(f"{etcd.url}/ui/#/keys//app/color")
-        page.get_by_text("red", exact=True).wait_for()
+        page.locator("pre").get_by_text("red", exact=True).wait_for()
     for page, other, color in (*pages, "green"), (*pages[::-1], "blue"):
         page.get_by_role("button", name="Edit").click()
         page.get_by_label("Value", exact=True).fill(color)
         page.get_by_role("button", name="Save").click()
-        other.get_by_text(color, exact=True).wait_for()
+        other.locator("pre").get_by_text(color, exact=True).wait_for()
     pages[0].get_by_role("button", name="New key").click()
     pages[0].get_by_label("Key", exact=True).fill("/app/size")
     pages[0].get_by_role("button", name="Save").click()
@@ -394,7 +394,7 @@ def test_user_sees_only_the_keys_that_their_role_permits(etcd, page):
     page.get_by_label("Password").fill("pw")
     page.get_by_role("dialog").get_by_role("button", name="Log in").click()
     page.get_by_role("treeitem", name="color").click()
-    page.get_by_text("red", exact=True).wait_for()
+    page.locator("pre").get_by_text("red", exact=True).wait_for()
     page.get_by_label("Search keys").fill("color")
     page.get_by_text("1 key with").wait_for()
     page.get_by_role("navigation").get_by_role("link", name="Watch").click()

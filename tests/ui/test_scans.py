@@ -46,7 +46,8 @@ def test_search_and_sizes_fill_and_empty(etcd, page, tmp_path):
     expect("No key contains", "There are no keys here")
     for value in ("dark red", "light red"):
         etcd.client.put("app/color", value)
-        expect(value, "1 key with", "1 key · ")
+        page.get_by_role("listbox").get_by_text(value).wait_for()
+        expect("1 key with", "1 key · ")
     page.get_by_role("button", name="Export").wait_for()
     page.screenshot(path=tmp_path / "search.png")
     etcd.client.delete("app/color")

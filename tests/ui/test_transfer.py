@@ -8,6 +8,7 @@ import yaml
 
 from pyetcd.testing.gateway import call
 from pyetcd.v3.services.key_file import MAX_FILE_BYTES
+from tests.ui.actions import choose_file
 
 pytestmark = pytest.mark.slow
 
@@ -51,11 +52,6 @@ def export(page, form) -> str:
     return download.value.path().read_bytes().decode()
 
 
-def choose(page, name, content: str) -> None:
-    file = {"name": name, "mimeType": "text/plain", "buffer": content.encode()}
-    page.get_by_label("File", exact=True).set_input_files(file)
-
-
 @pytest.mark.parametrize(("form", "parse"), [("JSON", json.loads), ("YAML", yaml.safe_load)])
 def test_exported_folder_can_be_imported_and_the_import_undone(etcd, page, form, parse):
     write(etcd, VALUES)
@@ -71,7 +67,7 @@ def test_exported_folder_can_be_imported_and_the_import_undone(etcd, page, form,
     del changed[b"/app/none"]
     write(etcd, {b"/app/word": b"false"})
     call(etcd.url, "kv/deleterange", key=encode(b"/app/none"))
-    choose(page, f"app.{form.lower()}", exported)
+    choose_file(page, f"app.{form.lower()}", exported)
     page.get_by_text("1 key new, 1 key changed").wait_for()
     page.get_by_text("/app/word changed").click()
     page.get_by_text("- false").wait_for()
@@ -89,7 +85,7 @@ def test_keys_with_a_lease_are_not_imported(etcd, page):
     page.goto(f"{etcd.url}/ui/#/keys//app/")
     exported = export(page, "JSON")
     call(etcd.url, "lease/revoke", ID=lease)
-    choose(page, "app.json", exported[:-3] + ',\n"/app/a": "it"}')
+    choose_file(page, "app.json", exported[:-3] + ',\n"/app/a": "it"}')
     page.get_by_text("1 key with a lease left out").wait_for()
     page.get_by_role("button", name="Write 1 key").click()
     page.get_by_text("1 key written").wait_for()
@@ -103,7 +99,7 @@ def test_unreadable_file_is_rejected_with_the_reason(etcd, page):
         ("", "the file contains no keys"),
         ("a: " + "x" * MAX_FILE_BYTES, "The file is larger than 1.5 MiB"),
     ):
-        choose(page, "keys.yaml", content)
+        choose_file(page, "keys.yaml", content)
         page.get_by_role("alert").get_by_text(reason).wait_for()
     assert read(etcd, b"a") == {}
 
@@ -111,13 +107,13 @@ def test_unreadable_file_is_rejected_with_the_reason(etcd, page):
 def test_import_defaults_to_the_open_folder(etcd, page):
     write(etcd, {b"/qa/replicas": b"1", b"/prod/replicas": b"9"})
     page.goto(f"{etcd.url}/ui/#/keys//qa/")
-    choose(page, "prod.yaml", "/prod/replicas: 2")
+    choose_file(page, "prod.yaml", "/prod/replicas: 2")
     page.get_by_text("/qa/replicas changed").wait_for()
     page.get_by_label("Then add this prefix").fill("/prod")
     assert page.get_by_role("button", name="Write").count() == 0
     page.get_by_role("button", name="Update preview").click()
     page.get_by_text("this writes 1 key outside /qa/").wait_for()
-    choose(page, "application.yaml", "server:\n  port: 80")
+    choose_file(page, "application.yaml", "server:\n  port: 80")
     page.get_by_role("button", name="Write 1 key", exact=True).click()
     page.get_by_text("1 key written").wait_for()
     assert read(etcd, b"/qa/") == {b"/qa/replicas": b"1", b"/qa/server/port": b"80"}
@@ -142,7 +138,7 @@ def test_files_written_by_hand_and_by_pyetcdctl_are_imported(etcd, page):
         ("keys", output, "1 key"),
         ("keys.yaml", "{/b/host: db1, /b/port: 80}", "2 keys"),
     ):
-        choose(page, name, content)
+        choose_file(page, name, content)
         page.get_by_role("button", name=f"Write {number}").click()
         page.get_by_text(f"{number} written").wait_for()
     assert read(etcd, b"/a/") == {
@@ -223,7 +219,7 @@ def test_undo_restores_a_large_value_that_follows_small_ones(etcd, page):
 def test_import_that_fails_halfway_can_be_undone(etcd, page):
     page.goto(f"{etcd.url}/ui/#/keys/?all")
     content = json.dumps({f"/app/{number:03}": "it" for number in range(150)})
-    choose(page, "app.json", content)
+    choose_file(page, "app.json", content)
     writes = []
 
     def refuse_second_write(route):
@@ -246,7 +242,7 @@ def test_import_that_fails_halfway_can_be_undone(etcd, page):
 
 def test_import_whose_response_is_lost_is_not_reported_as_unwritten(etcd, page):
     page.goto(f"{etcd.url}/ui/#/keys/?all")
-    choose(page, "app.json", json.dumps({f"/app/{number:03}": "it" for number in range(150)}))
+    choose_file(page, "app.json", json.dumps({f"/app/{number:03}": "it" for number in range(150)}))
 
     def lose_last_response(route):
         response = route.fetch()
@@ -284,7 +280,7 @@ def test_rename_that_is_retried_on_another_member_can_be_undone(etcd, page):
 @pytest.mark.parametrize("value", [b"theirs", b"mine"])
 def test_import_skips_a_key_that_was_written_after_the_preview(etcd, page, value):
     page.goto(f"{etcd.url}/ui/#/keys/?all")
-    choose(page, "app.json", json.dumps({"/app/a": "mine", "/app/b": "mine"}))
+    choose_file(page, "app.json", json.dumps({"/app/a": "mine", "/app/b": "mine"}))
     button = page.get_by_role("button", name="Write 2 keys")
     button.wait_for()
     write(etcd, {b"/app/a": value})
@@ -322,11 +318,11 @@ def test_import_replaces_the_exported_folder_and_shows_warnings(etcd, page):
         ("qa (1).json", "/qa/db/y", "/env/b/db/y", False),
         ("renamed.json", "/env/a/cart/z", "/env/b/cart/z", True),
     ):
-        choose(page, name, json.dumps({key: "new"}))
+        choose_file(page, name, json.dumps({key: "new"}))
         page.get_by_text(expected).last.wait_for()
         page.get_by_role("button", name="Write 1 key").wait_for()
         assert page.get_by_text("this assumes that /env/b/ replaces /env/a/").count() == is_guess
-    choose(page, "theme.yaml", "color: #ff0000")
+    choose_file(page, "theme.yaml", "color: #ff0000")
     page.get_by_text('Warning: line 1: "#ff0000" starts a comment').wait_for()
 
 
@@ -335,7 +331,7 @@ def test_import_names_stale_keys_and_prunes_them_all_or_nothing(etcd, page):
     write(etcd, {b"/app/A": b"1", b"/app/OLD": b"1", b"/apple": b"x"})
     write(etcd, {b"/app/lock": b"x"}, lease=call(etcd.url, "lease/grant", TTL=500)["ID"])
     page.goto(f"{etcd.url}/ui/#/keys//app/")
-    choose(page, ".env.production", "A=2\n")
+    choose_file(page, ".env.production", "A=2\n")
     page.get_by_text("Not in the file, but kept: /app/OLD.").wait_for()
     page.get_by_label("Then add this prefix").fill("/app")
     page.get_by_label("Delete the keys that the file lacks").check()
@@ -358,7 +354,7 @@ def test_import_names_stale_keys_and_prunes_them_all_or_nothing(etcd, page):
 def test_pruning_needs_a_prefix_and_must_fit_one_transaction(etcd, page):
     write(etcd, {b"/app/old": b"1"})
     page.goto(f"{etcd.url}/ui/#/keys//app/")
-    choose(page, "app.toml", f"ports = {list(range(100))}")
+    choose_file(page, "app.toml", f"ports = {list(range(100))}")
     page.get_by_text("100 keys new").wait_for()
     page.get_by_label("Delete the keys that the file lacks").check()
     page.get_by_text("does not fit one transaction").wait_for()
@@ -366,3 +362,18 @@ def test_pruning_needs_a_prefix_and_must_fit_one_transaction(etcd, page):
     page.get_by_role("button", name="Update preview").click()
     page.get_by_text("open a folder or add a prefix").wait_for()
     assert page.get_by_role("button", name="Write").count() == 0
+
+
+@pytest.mark.parametrize(("folder", "prefix"), [("/", "/"), ("?all", "/"), ("/app/", "//")])
+def test_pruning_is_refused_for_a_prefix_of_only_slashes(etcd, page, folder, prefix):
+    write(etcd, {b"/app/old": b"1", b"//old": b"1"})
+    page.goto(f"{etcd.url}/ui/#/keys/{folder}")
+    choose_file(page, "app.toml", "port = 80")
+    page.get_by_text("1 key new").wait_for()
+    page.get_by_label("Then add this prefix").fill(prefix)
+    page.get_by_label("Delete the keys that the file lacks").check()
+    page.get_by_text("a prefix other than /").wait_for()
+    assert page.get_by_role("button", name="Write").count() == 0
+    page.get_by_label("Then add this prefix").fill("/app")
+    page.get_by_role("button", name="Update preview").click()
+    page.get_by_role("button", name="Write 1 key, and delete 1 key").wait_for()

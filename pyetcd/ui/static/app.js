@@ -3,6 +3,7 @@
 // All views are loaded up front, so that the UI keeps working if its member goes down.
 
 import "./alarms.js";
+import { connectSwitch } from "./conceal.js";
 import { h } from "./dom.js";
 import { hosts } from "./header.js";
 import "./local.js";
@@ -24,6 +25,7 @@ const links = Object.keys(VIEWS).map((name) => h("a", { href: `#/${name}` }, tit
 links.find(({ hash }) => hash === "#/load").className = "root-only";
 document.querySelector("nav").append(...links);
 document.querySelector("#help").onclick = showHelp;
+connectSwitch(document.querySelector("#conceal"));
 
 // In read-only mode, hide every control that makes changes.
 document.body.classList.toggle("readonly", !canEdit);

@@ -1,5 +1,6 @@
 // Differences between two texts, line by line.
 
+import { concealable } from "./conceal.js";
 import { h } from "./dom.js";
 import { withLineBreaks } from "./json.js";
 
@@ -82,5 +83,5 @@ export function drawDiff(before, after, kinds = " -+") {
   if (rest > 0)
     drawn.splice(SHOWN_LINES, rest, ["muted", `⋯ ${rest.toLocaleString("en")} more lines`]);
   const elements = drawn.map(([className, text]) => h("div", { className }, text));
-  return h("pre", { className: "diff" }, ...elements);
+  return concealable("div", h("pre", { className: "diff" }, ...elements));
 }

@@ -60,11 +60,13 @@ const LOGIN_NEEDED = [
 // An error returned by the API, or a connection failure. Its message is meant for the user.
 export class ApiError extends Error {
   // `mayBeApplied` means that the outcome of the request is unknown. `status` is that of the HTTP response.
-  constructor(message, { mayBeApplied = false, status } = {}) {
+  // `detail` is an element that `attempt` shows after the message.
+  constructor(message, { mayBeApplied = false, status, detail = "" } = {}) {
     const known = message.endsWith("no connection to a majority") ? NO_MAJORITY : message;
     super(TEXTS[known] ?? message.replace(/^etcdserver: /, ""));
     this.mayBeApplied = mayBeApplied && known !== NO_MAJORITY;
     this.status = status;
+    this.detail = detail;
     this.isPermissionDenied = message === PERMISSION_DENIED;
     this.isLoginNeeded = LOGIN_NEEDED.includes(message);
   }
@@ -82,7 +84,7 @@ export async function attempt(line, action, signal) {
   } catch (error) {
     if (signal?.aborted) return;
     if (!(error instanceof ApiError)) throw error;
-    line.textContent = error.message;
+    line.replaceChildren(error.message, error.detail);
   }
 }
 

@@ -12,8 +12,8 @@ const READ_MILLISECONDS = 3000;
 const NOT_BEGUN = /no connection to a majority|no connection available|not supported for learner|cannot reach /;
 // The status with which a proxy reports a member that has not responded
 const BAD_GATEWAY = 502;
-// These examine all keys and their values, or a whole file.
-const SCANS = /^\/ui\/keys\/(search|usage|parse)$/;
+// These examine all keys and their values, the whole history, or a whole file.
+const SCANS = /^\/ui\/keys\/(search|usage|parse)$|\/history\/changes$/;
 // A member responds within 7 seconds, even during an election.
 const WRITE_MILLISECONDS = 10_000;
 

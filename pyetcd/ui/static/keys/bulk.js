@@ -39,7 +39,7 @@ export class BulkChange {
   }
 
   // Shows the plan that `prepare` resolves to:
-  //   summary      a sentence about it
+  //   summary      a sentence about it, as a string or an element
   //   changes      [{key, about, before, after}], with values in base64; `count` is their number if some are missing
   //   leftOut      the `keys` of a revert's response, if any
   //   action       {label, isDangerous, apply}, unless there is nothing to do
@@ -53,7 +53,7 @@ export class BulkChange {
       const more = count > shown.length ? ` The first ${shown.length} changes are listed.` : "";
       const className = `change ${action?.isDangerous ? "danger" : "primary"}`;
       const buttons = action ? [this.#button(action.label, action.apply, className)] : [];
-      this.#show(summary + more, buttons, [...drawLeftOut(leftOut), ...shown.map(drawChange)]);
+      this.#show(h("span", {}, summary, more), buttons, [...drawLeftOut(leftOut), ...shown.map(drawChange)]);
     };
     await attempt(this.#problem, draw, this.signal);
   }
@@ -116,7 +116,7 @@ export class BulkChange {
   }
 
   #show(status, buttons = [], items = []) {
-    this.#status.textContent = status;
+    this.#status.replaceChildren(status);
     this.#buttons.replaceChildren(...buttons, ...this.extras);
     this.#list.replaceChildren(...items);
   }
@@ -137,11 +137,11 @@ export class BulkChange {
   }
 }
 
-// Fills `place` with a titled section for a bulk change, with a `form` for its inputs. Returns the BulkChange.
-export function openBulkChange(place, { title, form, onChange }) {
+// Fills `place` with a titled section for a bulk change, with a `form` for any inputs. Returns the BulkChange.
+export function openBulkChange(place, { title, form = "", onChange, signal }) {
   const close = h("button", { onclick: () => place.replaceChildren() }, "Close");
-  const bulk = new BulkChange({ onChange, extras: [close] });
-  form.oninput = () => bulk.clear();
+  const bulk = new BulkChange({ onChange, signal, extras: [close] });
+  if (form) form.oninput = () => bulk.clear();
   place.replaceChildren(h("h3", {}, title), form, bulk.element);
   return bulk;
 }

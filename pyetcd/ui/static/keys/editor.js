@@ -10,6 +10,8 @@ import { merge } from "../merge.js";
 import { readable } from "../readable.js";
 import { fromText, toText } from "./names.js";
 
+const ABOUT_MASK = "Turn off “Hide values” to see what you type.";
+
 // Unsaved drafts {text, entry}, by key. They survive navigating to another key.
 const drafts = new Map();
 // Have the browser ask for confirmation before the drafts are lost.
@@ -44,6 +46,7 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
   const original = decode(seen?.value).text;
   const { shown, toText: fromShown } = editable(original);
   const area = h("textarea", {
+    className: "masked",
     "aria-label": "Value",
     placeholder: "Value",
     spellcheck: false,
@@ -73,7 +76,8 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
   drawEditor();
 
   function drawEditor() {
-    root.replaceChildren(name, area, problem, buttons);
+    const note = h("p", { className: "small muted while-concealed" }, ABOUT_MASK);
+    root.replaceChildren(name, area, note, problem, buttons);
     (key === null ? name : area).focus({ preventScroll: true });
   }
 

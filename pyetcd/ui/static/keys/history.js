@@ -5,6 +5,7 @@ import { drawDiff } from "../diff.js";
 import { h, replace } from "../dom.js";
 import { attempt, errorLine } from "../errors.js";
 import { readable } from "../readable.js";
+import { drawPreviews } from "./preview.js";
 import { drawValue } from "./value.js";
 
 const SHOWN_VERSIONS = 50;
@@ -70,12 +71,8 @@ export class History {
   #drawVersion(version) {
     const { revision, isCreation, isDeletion, origin } = version;
     const kind = isDeletion ? "deleted" : isCreation ? "created" : "changed";
-    const summary = h(
-      "summary",
-      {},
-      `Revision ${revision} `,
-      h("span", { className: "muted" }, [kind, origin].filter(Boolean).join(" · ")),
-    );
+    const about = h("span", { className: "muted" }, [kind, origin].filter(Boolean).join(" · "));
+    const summary = h("summary", {}, h("span", {}, `Revision ${revision} `, about), drawPreviews(version));
     const change = h("div");
     const details = h("details", {}, summary, change);
     const draw = async () => {

@@ -1,6 +1,7 @@
 // Imports keys from a file, which the member parses with the same code as pyetcdctl.
 
 import { call } from "../api.js";
+import { concealable } from "../conceal.js";
 import { changeButton, checkbox, field } from "../dialog.js";
 import { h } from "../dom.js";
 import { ApiError } from "../errors.js";
@@ -15,6 +16,7 @@ const TOO_LARGE = "The file is larger than 1.5 MiB. Use pyetcdctl import for lar
 const NOT_ATOMIC =
   "This change does not fit one transaction. Import the file without deleting first, or use pyetcdctl import --prune.";
 const NO_SCOPE = "To delete keys, open a folder or add a prefix, and import at least one key into it.";
+const ROOT_SCOPE = "Deleting requires a folder or a prefix other than /, because it would delete all other keys.";
 const PAGE_KEYS = 500;
 const NAMED_KEYS = 10;
 
@@ -77,15 +79,16 @@ function exportedFolder(common, fileName, folder) {
   return { exported: parents[depth] ?? parents.at(-1), isGuess: parents.length > 1 };
 }
 
-// Returns the `entries` {key, value, lease} of a file, and `warnings` about it.
+// Returns the `entries` {key, value, lease} of a file, and `warnings` about it. Warnings and errors can quote values.
 async function parse(file, strip, prefix) {
   if (file.size > MAX_FILE_BYTES) throw new ApiError(TOO_LARGE);
   const request = { name: file.name, content: await toBase64(file), strip_prefix: btoa(strip), prefix: btoa(prefix) };
   try {
     const { kvs, warnings = [] } = await call("/ui/keys/parse", request);
-    return { entries: kvs.map(toEntry), warnings };
+    return { entries: kvs.map(toEntry), warnings: warnings.map((warning) => concealable("span", warning)) };
   } catch (error) {
-    throw error instanceof ApiError ? new ApiError(`Cannot import ${file.name}: ${error.message}`) : error;
+    if (!(error instanceof ApiError)) throw error;
+    throw new ApiError(`Cannot import ${file.name}: `, { detail: concealable("span", error.message) });
   }
 }
 
@@ -138,7 +141,9 @@ async function planDeletions(prefix, entries) {
 async function plan({ entries, warnings }, { folder, scope, prunes }, bulk) {
   // Skip leased keys. Without its lease, a lock's key would block the lock forever.
   const wanted = entries.filter(({ lease }) => !lease);
-  const hasScope = scope !== "" && wanted.some(({ key }) => key.startsWith(scope));
+  const isRoot = /^\/+$/.test(scope);
+  if (prunes && isRoot) throw new ApiError(ROOT_SCOPE);
+  const hasScope = scope !== "" && !isRoot && wanted.some(({ key }) => key.startsWith(scope));
   if (prunes && !hasScope) throw new ApiError(NO_SCOPE);
   const current = await readAll(wanted.map(({ key }) => key));
   // An existing key keeps its lease.
@@ -157,7 +162,7 @@ async function plan({ entries, warnings }, { folder, scope, prunes }, bulk) {
     prunes && `${keys(deletions.length)} to delete from ${toLabel(scope)}.`,
     leased && `${keys(leased)} with a lease left out.`,
     outside && `Warning: this writes ${keys(outside)} outside ${toLabel(folder)}.`,
-    ...warnings.map((warning) => `Warning: ${warning}.`),
+    ...warnings.map((warning) => h("span", {}, "Warning: ", warning, ".")),
     hasScope && !prunes && (await describeStale(scope, entries)),
   ];
   const apply = () => {
@@ -171,7 +176,7 @@ async function plan({ entries, warnings }, { folder, scope, prunes }, bulk) {
   const deleting = `${puts.length ? `${writing}, and delete` : "Delete"} ${keys(deletions.length)}`;
   const label = deletions.length ? deleting : writing;
   return {
-    summary: summary.filter(Boolean).join(" "),
+    summary: h("span", {}, ...summary.filter(Boolean).flatMap((sentence) => [" ", sentence]).slice(1)),
     changes: changes.map(describeChange),
     action: changes.length ? { label, isDangerous: replaced + outside + deletions.length > 0, apply } : null,
   };

@@ -30,6 +30,19 @@ export const toLabel = (key) => reveal(toText(key));
 // Returns "1 key" or "2 keys".
 export const keys = (number) => (number === 1 ? "1 key" : `${number.toLocaleString("en")} keys`);
 
+// Returns a size such as "12 bytes" or "1.5 kB".
+export function bytes(size) {
+  const options = { style: "unit", unitDisplay: "short", maximumSignificantDigits: 3 };
+  for (const [unit, factor] of [
+    ["gigabyte", 2 ** 30],
+    ["megabyte", 2 ** 20],
+    ["kilobyte", 2 ** 10],
+  ]) {
+    if (size >= factor) return (size / factor).toLocaleString("en", { ...options, unit });
+  }
+  return size === 1 ? "1 byte" : `${size} bytes`;
+}
+
 // Keys are percent-encoded in the page's URL.
 const escape = (character) => `%${character.charCodeAt(0).toString(16).padStart(2, "0")}`;
 export const toPath = (key) => key.replace(/[^\w.~/-]/g, escape);

@@ -1,4 +1,4 @@
-// The overview of a folder: its size, its largest children, and actions on all of its keys.
+// The overview of a folder: its values or their sizes, its recent changes, and actions on all of its keys.
 
 import { ask, changeButton, choice, confirmDeletion, dangerButton } from "../dialog.js";
 import { h, replace, saveFile } from "../dom.js";
@@ -7,9 +7,11 @@ import { followScan } from "../follow.js";
 import { drawComparison } from "./compare.js";
 import { FORMATS, writeFile } from "./files.js";
 import { importButton } from "./import.js";
-import { keys, toFileName, toLabel, toPath, toText } from "./names.js";
+import { bytes, keys, toFileName, toLabel, toPath, toText } from "./names.js";
 import { drawPast } from "./past.js";
+import { drawRecent } from "./recent.js";
 import { renameButton } from "./rename.js";
+import { drawTable } from "./table.js";
 import { drawTitle } from "./title.js";
 import { aboutLeft } from "./v3.js";
 
@@ -20,24 +22,50 @@ const ABOUT_HIDDEN =
 const ABOUT_SIZES = "Sizes are memory use: the name and current value of each key, plus 200 bytes of overhead.";
 
 // Shows a folder, where "" means all keys. `onOpen(child)` is called when a child is chosen, and `onChange` after
-// each change by the user.
-export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
+// each change by the user. With `showsSizes`, it starts with the sizes instead of the values.
+export function showFolder(root, { source, folder, showsSizes = !folder, signal, onOpen, onChange }) {
   const [problem, undoProblem] = [errorLine(), errorLine()];
   const facts = h("p", { className: "muted small", role: "status" }, "Measuring …");
   const bulk = h("div", { className: "content" });
   const largest = h("div", { className: "content" });
   const buttons = h("div", { className: "row" });
   const title = folder ? toText(folder) : `All ${source.name} keys`;
-  const afterChange = () => {
+  const values = h("div", { className: "content" });
+  const toggle = h("button", { className: "link small", onclick: () => choose(!showsSizes) });
+  // Ends the polls for the values and the recent changes
+  let leaveValues;
+  // The functions that refresh them at once
+  let refreshers = [];
+  const announce = () => {
     onChange();
+    for (const refresh of refreshers) refresh();
+  };
+  const afterChange = () => {
+    announce();
     measure();
   };
   const past = source.history ? [drawPast({ folder, signal, onChange: afterChange })] : [];
   if (source.history && folder) past.push(drawComparison({ folder, signal }));
-  root.replaceChildren(h("header", {}, drawTitle(title), buttons), problem, undoProblem, facts, bulk, ...past, largest);
+  const header = h("header", {}, drawTitle(title), buttons);
+  const about = h("div", { className: "row facts" }, facts, toggle);
+  root.replaceChildren(header, problem, undoProblem, about, bulk, values, largest, ...past);
   let usage;
   let measuring;
+  choose(showsSizes);
   measure();
+
+  function choose(sizes) {
+    showsSizes = sizes;
+    toggle.textContent = sizes ? "Show values" : "Show sizes";
+    largest.hidden = !sizes;
+    leaveValues?.abort();
+    leaveValues = new AbortController();
+    const options = { source, folder, signal: AbortSignal.any([signal, leaveValues.signal]), onOpen };
+    const parts = sizes ? [] : [drawTable(options)];
+    if (!sizes && source.history) parts.push(drawRecent({ ...options, onChange: afterChange }));
+    values.replaceChildren(...parts.map(({ element }) => element));
+    refreshers = parts.map(({ refresh }) => refresh);
+  }
 
   // Shows the sizes, followed by `note`, and keeps them up to date.
   function measure(note = "") {
@@ -81,7 +109,7 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
 
   function drawChild(child, total) {
     const name = toLabel(child.key.slice(folder.length)) || "(no name)";
-    const open = h("button", { className: "link grow", onclick: () => onOpen(child) }, name);
+    const open = h("button", { className: "link grow", onclick: () => onOpen({ ...child, showsSizes }) }, name);
     const share = h("progress", { max: total, value: child.size, "aria-label": `Share of ${name}` });
     const size = child.isFolder ? describe(child) : bytes(child.size);
     return h("div", { className: "row usage" }, open, h("small", {}, size), share);
@@ -103,7 +131,7 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
   function offerUndo({ count, undo }) {
     // A new measurement would remove the Undo button.
     measuring.abort();
-    onChange();
+    announce();
     const restore = async () => {
       button.disabled = true;
       const showDone = (done) => {
@@ -111,7 +139,7 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
       };
       showDone(0);
       const left = await undo(showDone).finally(() => (button.disabled = false));
-      onChange();
+      announce();
       measure(aboutLeft(left));
     };
     const button = changeButton("Undo", () => attempt(undoProblem, restore, signal), { className: "change primary" });
@@ -137,15 +165,3 @@ export function askToExport(source, folder, count, signal) {
 }
 
 const describe = ({ count, size }) => `${keys(count)} · ${bytes(size)}`;
-
-function bytes(size) {
-  const options = { style: "unit", unitDisplay: "short", maximumSignificantDigits: 3 };
-  for (const [unit, factor] of [
-    ["gigabyte", 2 ** 30],
-    ["megabyte", 2 ** 20],
-    ["kilobyte", 2 ** 10],
-  ]) {
-    if (size >= factor) return (size / factor).toLocaleString("en", { ...options, unit });
-  }
-  return `${size} bytes`;
-}

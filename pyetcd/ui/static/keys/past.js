@@ -1,4 +1,4 @@
-// Reverts a folder to an earlier time, after showing what has changed since then, and by whom.
+// Reverts a folder to an earlier time or revision, after showing what has changed since then, and by whom.
 
 import { call } from "../api.js";
 import { h } from "../dom.js";
@@ -10,7 +10,6 @@ import { originOf } from "./v3.js";
 
 // Returns an element that lets the user choose a time. `onChange` is called after each change by the user.
 export function drawPast({ folder, signal, onChange }) {
-  const range = prefixRange(folder);
   const bulk = new BulkChange({ onChange, signal });
   const input = h("input", { type: "datetime-local", step: 1, required: true, "aria-label": "Time" });
   const form = h("form", { className: "row", oninput: () => bulk.clear() }, input, h("button", {}, "Preview revert"));
@@ -26,8 +25,8 @@ export function drawPast({ folder, signal, onChange }) {
   return h("details", { className: "reads-all writes-all" }, h("summary", {}, "Revert to an earlier time"), content);
 
   async function plan(time) {
-    const ask = (method, request) => call(`/v3/history/${method}`, request, { signal });
-    const { revision, first_time: first, first_revision: oldest } = await ask("moment", { time: String(Math.floor(time)) });
+    const response = await call("/v3/history/moment", { time: String(Math.floor(time)) }, { signal });
+    const { revision, first_time: first, first_revision: oldest } = response;
     if (!revision) {
       const advice = Number(oldest) > 1 ? " To keep more, raise --auto-compaction-retention." : "";
       const summary = first
@@ -35,19 +34,26 @@ export function drawPast({ folder, signal, onChange }) {
         : "The times of the changes are not known yet.";
       return { summary };
     }
-    const { count = 0, differences = [] } = await ask("compare", { ...range, from_revision: revision, limit: SHOWN });
-    if (!count) return { summary: `Nothing has changed since revision ${revision}.` };
-    const request = { ...range, revision };
-    const { put = 0, deleted = 0, keys: outcomes } = await ask("revert", { ...request, dry_run: true });
-    const label = labelOf(Number(put), Number(deleted));
-    return {
-      summary: `${keys(Number(count))} changed since revision ${revision}.`,
-      changes: differences.map(describeDifference),
-      count: Number(count),
-      leftOut: outcomes,
-      action: put || deleted ? { label, isDangerous: true, apply: () => bulk.revert([request]) } : null,
-    };
+    return planRevert({ folder, revision, bulk, signal });
   }
+}
+
+// Returns the plan for `bulk.preview` that reverts a folder to a revision.
+export async function planRevert({ folder, revision, bulk, signal }) {
+  const ask = (method, request) => call(`/v3/history/${method}`, request, { signal });
+  const range = prefixRange(folder);
+  const { count = 0, differences = [] } = await ask("compare", { ...range, from_revision: revision, limit: SHOWN });
+  if (!count) return { summary: `Nothing has changed since revision ${revision}.` };
+  const request = { ...range, revision };
+  const { put = 0, deleted = 0, keys: outcomes } = await ask("revert", { ...request, dry_run: true });
+  const label = labelOf(Number(put), Number(deleted));
+  return {
+    summary: `${keys(Number(count))} changed since revision ${revision}. A revert undoes these changes.`,
+    changes: differences.map(describeDifference),
+    count: Number(count),
+    leftOut: outcomes,
+    action: put || deleted ? { label, isDangerous: true, apply: () => bulk.revert([request]) } : null,
+  };
 }
 
 function labelOf(put, deleted) {
@@ -58,5 +64,7 @@ function labelOf(put, deleted) {
 function describeDifference({ before, after, change = {} }) {
   const kind = !before ? "created" : !after ? "deleted" : "changed";
   const about = [kind, originOf(change)].filter(Boolean).join(" · ");
-  return { key: atob((before ?? after).key), about, before: before?.value, after: after?.value };
+  // The API omits empty values.
+  const valueOf = (kv) => kv && (kv.value ?? "");
+  return { key: atob((before ?? after).key), about, before: valueOf(before), after: valueOf(after) };
 }

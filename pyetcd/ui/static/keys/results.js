@@ -2,6 +2,7 @@
 
 import { decode } from "../api.js";
 import { caller } from "../caller.js";
+import { concealable } from "../conceal.js";
 import { changeButton } from "../dialog.js";
 import { h } from "../dom.js";
 import { ignoreApiError } from "../errors.js";
@@ -79,7 +80,8 @@ async function showExcerpt(element, key, parts, signal) {
   const at = text.search(new RegExp(parts.map(escape).join("|"), "i"));
   if (at < 0) return;
   const start = Math.max(0, at - BEFORE_MATCH);
-  element.replaceChildren(start ? "…" : "", ...marked(text.slice(start, at + AFTER_MATCH), parts));
+  const excerpt = marked(text.slice(start, at + AFTER_MATCH), parts);
+  element.replaceChildren(concealable("span", start ? "…" : "", ...excerpt));
 }
 
 // Adds a line above deleted keys that have the same revision.

@@ -3,6 +3,7 @@
 import { decode, encode } from "../api.js";
 import { ApiError } from "../errors.js";
 import { request } from "../request.js";
+import { previewOf } from "./preview.js";
 
 export const name = "v2";
 export const idOf = (key) => `v2 ${key}`;
@@ -23,6 +24,16 @@ export async function children(folder, start, end, signal) {
       isFolder: Boolean(dir),
       revision: String(modifiedIndex),
     };
+  });
+  return { rows, next: "" };
+}
+
+// See v3.js. Subfolders have no count.
+export async function table(folder, start, signal) {
+  const node = await send("GET", folder, { sorted: true }, signal);
+  const rows = (node?.nodes ?? []).map(({ key, dir, value = "", modifiedIndex }) => {
+    if (dir) return { key: `${toBytes(key)}/`, isFolder: true };
+    return { key: toBytes(key), revision: String(modifiedIndex), preview: previewOf(new TextEncoder().encode(value)) };
   });
   return { rows, next: "" };
 }

@@ -31,6 +31,17 @@ export async function children(folder, start, end, signal) {
   return { rows, next: atob(next) };
 }
 
+// Returns a page of a folder's table, and where the next one starts. A row is {key, count} for a subfolder, and
+// otherwise {key, revision, origin, preview}. Members up to release 1.9 send neither an origin nor a preview.
+export async function table(folder, start, signal) {
+  const request = { folder: btoa(folder), start: btoa(start), previews: true };
+  const { children = [], next = "" } = await call("/ui/keys/children", request, { signal });
+  const rows = children.map(({ key, count = 0, mod_revision: revision, preview, ...change }) => {
+    return { key: atob(key), isFolder: Number(count) > 0, count: Number(count), revision, origin: originOf(change), preview };
+  });
+  return { rows, next: atob(next) };
+}
+
 // Returns the first key of each page, and the total number of children.
 export async function outline(folder, start, end, signal) {
   const request = { folder: btoa(folder), start: btoa(start), end: btoa(end) };
@@ -126,15 +137,35 @@ async function timeLeft(lease, signal) {
   return Number(TTL);
 }
 
-// Returns the versions of a key, the newest first: {revision, isCreation, isDeletion, readAt, origin}.
+// Returns the versions of a key, the newest first: {revision, isCreation, isDeletion, readAt, origin, before, after}.
+// The last two are previews.
 export async function history(key, signal) {
-  const request = { key: btoa(key), keys_only: true, limit: MAX_FOUND, serializable: true };
+  const request = { key: btoa(key), keys_only: true, previews: true, limit: MAX_FOUND, serializable: true };
   const { events = [] } = await call("/v3/history/changes", request, { signal });
-  return events.map(({ kv: { mod_revision: revision, version }, ...change }, index) => {
+  return events.map((event, index) => {
     // Read just before the next change, because the revision itself may be compacted. 0 means the latest.
     const readAt = index ? before(events[index - 1].kv.mod_revision) : "0";
-    return { revision, isCreation: version === "1", isDeletion: !version, readAt, origin: originOf(change) };
+    return { ...toChange(event), readAt };
   });
+}
+
+// Returns the newest `limit` changes of a folder between two revisions, and whether there are more.
+export async function changes(folder, { first, last, limit }, signal) {
+  const request = { ...prefixRange(folder), min_revision: first, max_revision: last, limit, serializable: true };
+  const response = await call("/v3/history/changes", { ...request, keys_only: true, previews: true }, { signal });
+  const { events = [], more = false } = response;
+  return { found: events.map(toChange), more };
+}
+
+function toChange({ kv: { key, mod_revision: revision, version }, before, after, ...change }) {
+  const kind = { isCreation: version === "1", isDeletion: !version };
+  return { key: atob(key), revision, ...kind, origin: originOf(change), before, after };
+}
+
+// Returns the member's newest revision. The user must be allowed to read the folder.
+export async function currentRevision(folder, signal) {
+  const request = { key: prefixRange(folder).key, count_only: true, serializable: true };
+  return (await call("/v3/kv/range", request, { signal })).header.revision;
 }
 
 // Returns a map from revisions to their origins, for the newest changes of a range {key, range_end}.
@@ -148,7 +179,7 @@ export async function origins(range, first, last, signal) {
 export const originOf = ({ time, user, lease_ended: hasEnded }) =>
   moment(time, hasEnded ? "its lease expired or was revoked" : user);
 
-const before = (revision) => String(BigInt(revision) - 1n);
+export const before = (revision) => String(BigInt(revision) - 1n);
 
 // Returns {value, lease} of a key at a past revision.
 export async function readAt(key, revision, signal) {

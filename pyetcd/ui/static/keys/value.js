@@ -1,6 +1,7 @@
 // The read-only view of a key's value.
 
 import { decode, decodeBytes } from "../api.js";
+import { concealable } from "../conceal.js";
 import { copyable } from "../copy.js";
 import { h } from "../dom.js";
 import { hexDump } from "../hex.js";
@@ -18,7 +19,7 @@ const ABOUT_BINARY = "A binary value.";
 // Draws a value in base64, with a button that copies the shown text. Binary values have several views.
 export function drawValue(base64) {
   const { text, about } = readable(base64);
-  const draw = (shown, isHex) => copyable(drawText(shown, isHex), "Copy value", shown);
+  const draw = (shown, isHex) => copyable(concealable("div", drawText(shown, isHex)), "Copy value", shown);
   if (!about && decode(base64).isText) return draw(text);
   const drawHex = () => draw(hexDump(decodeBytes(base64), matchMedia(NARROW).matches ? 8 : 16), true);
   const folded = readable(base64, { isFolded: true }).text;

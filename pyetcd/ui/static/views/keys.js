@@ -26,7 +26,7 @@ const ALL = { source: v3, key: "", isFolder: true };
 const V3_SECTION = { source: v3, title: "v3 keys" };
 const V2_SECTION = { source: v2, title: "v2 keys" };
 
-const ABOUT_KEYS = "Choose a key to see its value and its history, or a folder to see its size.";
+const ABOUT_KEYS = "Choose a key to see its value and its history, or a folder to see its values and recent changes.";
 const ABOUT_EMPTY = "There are no keys yet.";
 const ABOUT_HIDDEN = "There are no keys that you may read.";
 
@@ -102,7 +102,7 @@ export async function show(root, { path: whole, signal }) {
     draw(row);
   }
 
-  function draw({ source, key, isFolder = false }) {
+  function draw({ source, key, isFolder = false, showsSizes }) {
     tree.select(source, key);
     showAccess({ source, key, isFolder });
     const options = { source, signal: leaveKey(), onChange: update };
@@ -112,7 +112,7 @@ export async function show(root, { path: whole, signal }) {
       tree.reveal(source, child.key).catch(ignoreApiError);
     };
     if (isFolder) {
-      showFolder(detail, { ...options, folder: key, onOpen: openChild });
+      showFolder(detail, { ...options, folder: key, showsSizes, onOpen: openChild });
     } else {
       showKey(detail, { ...options, key, onRename: (name) => openChild({ key: name }) });
       scrollToDetail();

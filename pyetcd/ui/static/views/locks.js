@@ -2,6 +2,7 @@
 
 import { call, decode } from "../api.js";
 import { caller, readCaller } from "../caller.js";
+import { concealable } from "../conceal.js";
 import { confirmDeletion, dangerButton } from "../dialog.js";
 import { h, replace } from "../dom.js";
 import { ApiError, ignoreApiError } from "../errors.js";
@@ -77,7 +78,9 @@ function drawLock([name, candidates], onChange) {
 
 function drawCandidate({ name, key, value, client, seconds, state }, onChange) {
   const isOwner = state === "holds";
-  const machine = [decode(value).text, client].filter(Boolean).join(" · ") || "unknown program";
+  const machine = value
+    ? h("span", {}, concealable("span", decode(value).text), client ? ` · ${client}` : "")
+    : client || "unknown program";
   const age = seconds === undefined ? "time unknown" : `for ${duration(Number(seconds))}`;
   const kind = describeKind(key);
   const place = isOwner ? h("strong", {}, `owner${kind}`) : h("span", { className: "muted" }, `waits${kind}`);

@@ -2,6 +2,7 @@
 
 import { decode, decodeBytes, stream } from "../api.js";
 import { readCaller } from "../caller.js";
+import { concealable } from "../conceal.js";
 import { h } from "../dom.js";
 import { ApiError, ignoreApiError } from "../errors.js";
 import { withLineBreaks } from "../json.js";
@@ -206,7 +207,7 @@ function drawChange(event) {
     { event },
     h("small", { className: "muted" }, kv.mod_revision),
     h("a", { href: `#/keys/${toPath(key)}` }, toLabel(key)),
-    h("span", { className: isDeletion ? "deleted" : "value" }, ...(isDeletion ? ["deleted"] : value())),
+    h("span", { className: isDeletion ? "deleted" : "value" }, isDeletion ? "deleted" : concealable("span", ...value())),
     h("small", { className: "muted origin" }),
   );
 }

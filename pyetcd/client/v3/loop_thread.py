@@ -10,6 +10,7 @@ from contextlib import AbstractAsyncContextManager, closing, contextmanager, sup
 from functools import partial
 from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
 
+from pyetcd.client import uwsgi_options
 from pyetcd.client.at_exit import after_exit_handlers
 from pyetcd.client.cleanup import cancel_all
 from pyetcd.client.connections import Connections
@@ -45,6 +46,7 @@ class _Worker:
     """A client's event loop, and the thread that runs it. A forked child starts its own."""
 
     def __init__(self) -> None:
+        uwsgi_options.warn_once()
         self.loop = new_event_loop()
         # The tasks of the calls and `with` blocks that are in progress
         self.calls: set[asyncio.Task[Any]] = set()

@@ -21,9 +21,9 @@ _JSON_START: Final = re.compile(r"\s*[{\[]")
 _FLOW_YAML_START: Final = re.compile(r"\s*\{\s*[\w'/][^\s:]{,200}: ")
 _JSON_SPACE: Final = re.compile(r"[ \t\r\n]*")
 _JSON_SCALARS: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)
-# These match a YAML comment that was probably meant as the value (color: #ff0000), or as the end of
+# These match a comment that was probably meant as the value (color: #ff0000), or as the end of
 # the value (title: Issue #42).
-_LOST_VALUE: Final = re.compile(r"[ \t]+(#+[^\s#]\S{,200})")
+LOST_VALUE: Final = re.compile(r"[ \t]+(#+[^\s#]\S{,200})")
 LOST_END: Final = re.compile(r"[ \t]+(#(?:[0-9]+|[0-9a-fA-F]{3}|[0-9a-fA-F]{6,8}))\b")
 # A line of the formats that are only recognized by their file names, and the hint for it
 ASSIGNMENT: Final = r"(export )?[\w.-]+ *=|\[\[?[A-Za-z_][\w.-]*\]"
@@ -194,7 +194,7 @@ class _Yaml:
         is_plain = tag != f"{_STANDARD_TAG}str" if tag else not getattr(event, "style", None)
         node = Node(line, value, is_plain)
         if isinstance(event, yaml.ScalarEvent) and not event.style and event.end_mark and depth:
-            pattern = LOST_END if value else _LOST_VALUE
+            pattern = LOST_END if value else LOST_VALUE
             if lost := pattern.match(self._text, event.end_mark.index):
                 result = f"is only {excerpt(value)}" if value else "is empty"
                 cause = f"{excerpt(lost[1])} starts a comment, so the value {result}"

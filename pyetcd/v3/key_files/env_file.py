@@ -10,11 +10,28 @@ from typing import Final
 
 from dotenv.parser import parse_stream
 
-from pyetcd.v3.key_files.documents import LOST_END, InvalidFile, Node, Steps, decoded, excerpt
+from pyetcd.v3.key_files.documents import (
+    LOST_END,
+    LOST_VALUE,
+    InvalidFile,
+    Node,
+    Steps,
+    decoded,
+    excerpt,
+)
 
 # python-dotenv would also take another language's comment sign as part of a name.
 _NAME: Final = re.compile(r"/?\w[\w./:-]*")
-_ESCAPE_IN_PATH: Final = re.compile(r'\s*"[A-Za-z]:[^"]*(?<!\\)\\[abfnrtv]')
+# A quoted Windows path that loses a backslash: "C:\temp" or ".\bin", '\\server\share', 'C:\data\'
+_ESCAPE_IN_PATH: Final = re.compile(
+    r"""\s*(?:
+        "(?:[A-Za-z]:|\.\.?(?=\\)|%\w+%)[^"]*(?<!\\)\\[abfnrtv]
+        | ["']\\\\[\w.$?-]+\\[^\\]
+        | (["'])[A-Za-z]:[^"'\n]*(?<!\\)\\\1[ \t]*(?:\n|$|\#)
+    )""",
+    re.VERBOSE,
+)
+_UNQUOTE: Final = "looks like a Windows path; remove the quotes to keep its backslashes"
 _VARIABLE: Final = re.compile(r"\$\{\w")
 
 
@@ -26,6 +43,9 @@ def parse_env(data: bytes, warn: Callable[[str], None]) -> Steps[Node]:
         # The original text begins with the blank lines that precede the statement.
         statement = original.string.lstrip()
         line = original.line + original.string.count("\n") - statement.count("\n")
+        written = statement.partition("=")[2]
+        if is_invalid and _ESCAPE_IN_PATH.match(written):
+            raise InvalidFile(f"the quotes do not match, and the value {_UNQUOTE}", line)
         if is_invalid:
             raise InvalidFile("expected NAME=value, with matching quotes if there are any", line)
         if name is None:
@@ -34,7 +54,7 @@ def parse_env(data: bytes, warn: Callable[[str], None]) -> Steps[Node]:
             raise InvalidFile("expected NAME=value, or a comment that starts with #", line)
         if earlier := variables.get(name):
             warn(f"line {line}: {excerpt(name)} replaces its value from line {earlier.line}")
-        if doubt := _doubt(value, statement.partition("=")[2]):
+        if doubt := _doubt(value, written):
             warn(f"line {line}: the value of {excerpt(name)} {doubt}")
         variables[name] = Node(line, value)
     return Node(1, variables)
@@ -47,8 +67,10 @@ def _doubt(value: str, written: str) -> str:
         return "contains ${...}, which is not expanded; use single quotes if it is text"
     if quote in ("\N{LEFT DOUBLE QUOTATION MARK}", "\N{LEFT SINGLE QUOTATION MARK}"):
         return "keeps its typographic quotes"
-    if quote == '"' and _ESCAPE_IN_PATH.match(written):
-        return "looks like a Windows path, whose backslashes need single quotes to stay as they are"
+    if _ESCAPE_IN_PATH.match(written):
+        return _UNQUOTE
+    if LOST_VALUE.match(written):
+        return "is empty, because # starts a comment; quote it if it is text"
     if quote not in "'\"" and LOST_END.match(written, written.find(value) + len(value)):
         return "ends at #, which starts a comment; quote it if it is text"
     return ""

@@ -88,6 +88,12 @@ def test_yaml_with_any_path_as_its_first_name_is_not_taken_for_variables(key):
         ("A=1\n\n\nA=2", "2", 'line 4: "A" replaces its value from line 1'),
         ("A=${PATH}", "${PATH}", "not expanded"),
         (r'A="C:\temp"', "C:\temp", "Windows path"),
+        (r'A=".\bin"', ".\bin", "remove the quotes"),
+        (r"A='\\server\share'", r"\server\share", "remove the quotes"),
+        (r'A="\\server\share"', r"\server\share", "remove the quotes"),
+        ("A='C:\\data\\'\n# '", "C:\\data'\n# ", "remove the quotes"),
+        ("A = #Xk29pq", "", "is empty, because # starts a comment"),
+        ("export A=\t#ff0000 # red", "", "is empty, because # starts a comment"),
         ("A=Issue #42", "Issue", "starts a comment"),
         ("A=“b”", "“b”", "typographic quotes"),
     ],
@@ -96,12 +102,34 @@ def test_doubtful_variable_causes_a_warning(text, value, warning):
     keys, [only] = read(".env", text)
     assert keys == {"A": value}
     assert warning in only
+    assert "Xk29pq" not in only
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("A=   # optional", ""),
+        ("A= ## optional\n#comment", ""),
+        ("A=#Xk29pq", "#Xk29pq"),
+        ("A = '#Xk29pq'", "#Xk29pq"),
+        ('A="" #optional', ""),
+        (r"A=\\server\new share", r"\\server\new share"),
+        ("A=C:\\temp\\", "C:\\temp\\"),
+        (r"A='C:\temp'", r"C:\temp"),
+        (r'A="\\\\server\\share"', r"\\server\share"),
+        (r'A="C:\\temp\\"', "C:\\temp\\"),
+        (r"A='\\d+\\.'", r"\d+\."),
+    ],
+)
+def test_variable_that_means_what_it_says_causes_no_warning(text, value):
+    assert read(".env", text) == ({"A": value}, [])
 
 
 @pytest.mark.parametrize(
     ("name", "text", "reason"),
     [
         (".env", 'A=1\n\nB="secret', "line 3: expected NAME=value, with matching quotes"),
+        (".env", "A='C:\\secret\\'\nB='b'", "line 1: .*Windows path; remove the quotes"),
         (".env", "A=1\nsecret", "line 2: expected NAME=value"),
         (".env", ";A=secret", "a comment that starts with #"),
         ("a.toml", "a = 1\nb = secret", "invalid TOML: .* line 2"),

@@ -2,10 +2,14 @@
 
 from collections.abc import Iterator
 from difflib import unified_diff
+from typing import Final
 
+from pyetcd.ctl.terminal import Color, colored
 from pyetcd.ctl.v3.formats import with_line_breaks
 from pyetcd.ctl.v3.output import text
 from pyetcd.protocol.messages.kv import KeyValue
+
+_COLORS: Final[dict[str, Color]] = {"-": "red", "+": "green", "@": "cyan"}
 
 
 def value_diff(
@@ -13,7 +17,8 @@ def value_diff(
 ) -> Iterator[str]:
     """Yield the lines of a unified diff between two values. None stands for a missing key.
 
-    If `splits_json` is true, single-line JSON is compared field by field.
+    If `splits_json` is true, single-line JSON is compared field by field. The lines may be in
+    colour, so print them only to the standard output.
     """
     if before and after and before.value == after.value:
         if before.lease != after.lease:
@@ -31,4 +36,5 @@ def value_diff(
     if old == new:
         yield "  only its line ends have changed"
     # Skip the file headers and the first hunk header.
-    yield from [*unified_diff(old, new, lineterm="")][3:]
+    for line in [*unified_diff(old, new, lineterm="")][3:]:
+        yield colored(line, _COLORS.get(line[0]))

@@ -11,6 +11,7 @@ from pyetcd.client.errors import NO_QUORUM, NotEtcd, Symptom, Unavailable
 from pyetcd.client.request import path_hint
 from pyetcd.ctl.grammar import GoCommand, arguments, duration, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
+from pyetcd.ctl.terminal import Color, colored
 from pyetcd.ctl.v3.connection import bad_arguments, describe, failure
 from pyetcd.ctl.v3.output import show_json, unsupported
 from pyetcd.ctl.v3.public_pages import ask_members
@@ -18,6 +19,7 @@ from pyetcd.ctl.v3.public_pages import ask_members
 # The exit codes follow the convention of Nagios and other monitoring systems.
 _EXIT_CODES: Final = {"healthy": 0, "warning": 1, "critical": 2}
 _UNKNOWN: Final = 3
+_COLORS: Final[dict[str, Color]] = {"healthy": "green", "warning": "yellow", "critical": "red"}
 _LATE_HINT: Final = (
     "the member may be paused or short of CPU, so read its log, or raise --dial-timeout and"
     " --command-timeout"
@@ -156,9 +158,11 @@ def _credibility(verdict: dict[str, Any]) -> tuple[bool, bool, bool, int]:
 
 
 def _lines(verdict: dict[str, Any]) -> Iterator[str]:
-    yield f"{verdict['status'].upper()}: {verdict['summary']}"
+    status = colored(verdict["status"].upper(), _COLORS.get(verdict["status"]))
+    yield f"{status}: {verdict['summary']}"
     for issue in verdict["issues"]:
-        yield f"\n{issue['severity']}: {issue['text']}\n  {issue['remedy']}"
+        severity = colored(issue["severity"], _COLORS.get(issue["severity"]))
+        yield f"\n{severity}: {issue['text']}\n  {issue['remedy']}"
     yield ""
     facts = {**verdict["facts"], "Reported by": verdict["member"]}
     width = max(map(len, facts)) + 1

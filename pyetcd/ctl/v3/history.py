@@ -14,6 +14,7 @@ from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import ClusterClient, failure
 from pyetcd.ctl.v3.differences import value_diff
+from pyetcd.ctl.v3.keys import note_folder
 from pyetcd.ctl.v3.moment import EXAMPLES, find_revision, not_offered, origin_text
 from pyetcd.ctl.v3.output import header_of, key_text, show, text
 from pyetcd.ctl.v3.transactions import read_each
@@ -64,6 +65,8 @@ async def history(
     else:
         lines = [_line(change, cluster.settings.hex, has_key=prefix) for change in found]
     show(cluster.settings, ChangesResponse(events=found), lines)
+    if not found and not prefix:
+        await note_folder(cluster, key, "history")
 
 
 async def _diff_lines(cluster: ClusterClient, found: list[HistoryEvent]) -> AsyncIterator[str]:

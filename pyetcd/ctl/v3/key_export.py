@@ -14,6 +14,7 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.transactions import read_keys
+from pyetcd.v3.key_files.formats import SETTINGS_FORMATS, format_of
 from pyetcd.v3.key_files.writing import is_yaml_name, to_text
 
 
@@ -42,6 +43,10 @@ def export(settings: Settings, key: str, name: str = "-", *, prefix: bool) -> No
             _write(name, content)
         except OSError as error:
             raise bad_arguments(f"cannot write {name}: {error.strerror}") from error
+        if format_of(name, b"") in SETTINGS_FORMATS:
+            written = "YAML" if as_yaml else "JSON"
+            problem = f"{name} now contains {written}, because export cannot write TOML or .env"
+            click.echo(f"Warning: {problem}; use a name that ends in .json or .yaml", err=True)
 
     with_cluster(settings, action)
 

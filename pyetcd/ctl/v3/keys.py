@@ -118,17 +118,19 @@ def get(
         else:
             show(settings, answer, lines(), fields=answer_fields(answer, ttls))
         if not answer.kvs and not answer.count:
-            if sys.stderr.isatty() and not request.range_end:
-                await _note_folder(cluster, request.key)
+            if not request.range_end:
+                await note_folder(cluster, request.key, "get")
             await note_missing(cluster, request.key, "get", args)
 
     with_cluster(settings, action)
 
 
-async def _note_folder(cluster: ClusterClient, key: bytes) -> None:
-    """Print a note on stderr if a missing key is actually a folder, or ends with a wildcard."""
+async def note_folder(cluster: ClusterClient, key: bytes, name: str) -> None:
+    """Tell a person if a key that the command `name` has not found is a folder or a pattern."""
+    if not sys.stderr.isatty():
+        return
     if key.endswith(b"*"):
-        command = key_command("pyetcdctl get --prefix", text(key.rstrip(b"*")))
+        command = key_command(f"pyetcdctl {name} --prefix", text(key.rstrip(b"*")))
         click.echo(f"Note: * is not a wildcard; to match a prefix, run: {command}", err=True)
         return
     folder = key.removesuffix(b"/") + b"/"
@@ -328,6 +330,9 @@ def delete(
         )
         show_keys(settings, answer)
         if not answer.deleted:
+            if not end:
+                # The suggested command only shows the keys, in case they are more than expected.
+                await note_folder(cluster, key, "get")
             await note_missing(cluster, key, "rm", args)
 
     with_cluster(settings, action)

@@ -190,7 +190,7 @@ async def _own(
     except NoResponse as error:
         raise failure(str(error), hint=NO_QUORUM) from error
     except TimeoutError as error:
-        raise failure(str(error), _TAKEN) from error
+        raise failure(_describe_timeout(error), _TAKEN) from error
     except LeaseLost as error:
         if not code:
             raise failure(error, hint=loss) from error
@@ -251,3 +251,11 @@ def _signals() -> list[int]:
     # Closing the terminal sends SIGHUP. Handle it too, unless it is ignored, as under `nohup`.
     hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]
     return [signal.SIGINT, signal.SIGTERM, *hangup]
+
+
+def _describe_timeout(error: TimeoutError) -> str:
+    """Leave out how to find an owner who is named anyway, unless a script may compare the text."""
+    first, _, owner = str(error).partition("\n")
+    if owner and sys.stderr.isatty():
+        return f"{first.partition('; the value of the oldest key')[0]}\n{owner}"
+    return str(error)

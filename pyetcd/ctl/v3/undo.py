@@ -2,12 +2,17 @@
 
 import os
 import re
+import sys
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from dataclasses import replace
 from itertools import groupby
 from typing import Final
 
 from pyetcd.base.parsers.folder import as_folder
-from pyetcd.client.errors import NotEtcd, Refused
+from pyetcd.client import client_folder
+from pyetcd.client.errors import BadSetting, NotEtcd, Refused
+from pyetcd.client.settings import ConnectionSettings
 from pyetcd.ctl.settings import Settings
 from pyetcd.ctl.shell import key_command, quote
 from pyetcd.ctl.v3.arguments import encoded
@@ -18,6 +23,7 @@ from pyetcd.protocol.messages.history import MAX_UNDONE_REVISIONS
 _RANGE: Final = re.compile(r" *([1-9][0-9]{,17})(?:-([1-9][0-9]{,17}))? *")
 # Matches credentials in a list of endpoints, where the scheme is optional.
 _CREDENTIALS: Final = re.compile(r"(^|,|https?://)[^/,]*@", re.IGNORECASE)
+_FROM_FOLDER: Final = ("endpoints", "cacert", "cert", "key")
 
 
 def undo_command(
@@ -25,7 +31,8 @@ def undo_command(
 ) -> str:
     """Return a shell command that reverses what `revisions` did to the key or prefix `name`."""
     ordered = sorted(set(revisions))
-    command = "pyetcdctl revert --prefix" if is_prefix else "pyetcdctl revert"
+    program, settings = _program(settings)
+    command = f"{program} revert --prefix" if is_prefix else f"{program} revert"
     flags = [f"--to {ordered[0] - 1} --only {_format_revisions(ordered)}", *_connection(settings)]
     if is_prefix and as_folder(encoded(name)) != encoded(name):
         flags.append("--literal")
@@ -34,7 +41,8 @@ def undo_command(
 
 def reimport_command(folder: str, revision: int, settings: Settings) -> str:
     """Return a shell pipeline that restores a folder's keys, for servers without `revert`."""
-    program, name = " ".join(["pyetcdctl", *_connection(settings)]), quote(folder)
+    program, settings = _program(settings)
+    program, name = " ".join([program, *_connection(settings)]), quote(folder)
     return (
         f"{program} get --prefix --rev={revision} -w json -- {name}"
         f" | {program} import - --strip-prefix={name} --prefix={name} --prune"
@@ -44,6 +52,23 @@ def reimport_command(folder: str, revision: int, settings: Settings) -> str:
 def lacks_undo(error: Refused | NotEtcd) -> bool:
     """Return whether a revert request failed because the server lacks support for `--only`."""
     return lacks_method(error) or "a revision is missing" in str(error)
+
+
+def _program(settings: Settings) -> tuple[str, Settings]:
+    """Return how to start pyetcdctl, and the settings that must still be passed as flags.
+
+    On a terminal, a client folder replaces its four flags. The command sets the variable itself,
+    because the user may have set it for one command only.
+    """
+    is_typed = sys.stdout.isatty() and sys.stderr.isatty() and os.name != "nt"
+    if not is_typed or not (given := os.environ.get(client_folder.VARIABLE)):
+        return "pyetcdctl", settings
+    with suppress(BadSetting):
+        folder = ConnectionSettings().with_client_folder(lambda _: None)
+        if all(getattr(folder, name) == getattr(settings, name) for name in _FROM_FOLDER):
+            program = f"{client_folder.VARIABLE}={quote(os.path.abspath(given))} pyetcdctl"
+            return program, replace(settings, endpoints="", cacert="", cert="", key="")
+    return "pyetcdctl", settings
 
 
 def _connection(settings: Settings) -> Iterator[str]:

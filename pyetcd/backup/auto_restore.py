@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from threading import Event
 from typing import Final, TypeVar
 
@@ -14,6 +15,7 @@ from pyetcd.backup.creating import Target
 from pyetcd.backup.errors import BackupError
 from pyetcd.backup.evidence import Comparison, NewestBackup, Survivor
 from pyetcd.backup.newest import find_newest, restore_newest
+from pyetcd.base.system.side_thread import SideThread, run_to_end
 from pyetcd.config import Config
 from pyetcd.config.backups import BackupConfig
 from pyetcd.server.branches.ancestry import Ancestry
@@ -38,7 +40,7 @@ class AutoRestore:
         try:
             # The caller polls, and shows the reason for a failure in the meantime.
             self._catalog = self._catalog or Catalog(open_location(self._location, backoff=False))
-            return await asyncio.to_thread(find_newest, self._catalog)
+            return await SideThread("restore").run(partial(find_newest, self._catalog))
         except FileNotFoundError as error:
             if "if-backups-exist" in self._config.explicit:
                 raise BootstrapError(f"{self._location} does not exist") from error
@@ -72,9 +74,8 @@ class AutoRestore:
             raise BootstrapError("a restore needs a --data-dir on a disk")
         target = Target(config.name, config.data_dir, config.dedicated_wal_dir)
         stop = Event()
+        job = partial(restore_newest, self._location, target, identity, stop)
         try:
-            await asyncio.to_thread(restore_newest, self._location, target, identity, stop)
+            await run_to_end("restore", job, stop.set)  # The job may be retrying a request.
         except (BackupError, OSError) as error:
             raise BootstrapError(str(error)) from error
-        finally:
-            stop.set()  # A shutdown waits for the thread, which may be retrying a request.

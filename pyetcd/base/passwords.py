@@ -13,7 +13,6 @@ import asyncio
 import ipaddress
 import secrets
 from collections.abc import Callable, Container
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from hashlib import blake2b
@@ -22,6 +21,7 @@ from typing import Final, Protocol, TypeAlias
 import bcrypt
 
 from pyetcd.base.system.cpus import usable_cpus
+from pyetcd.base.system.side_thread import ThreadPool
 
 # How many verified passwords are remembered, which takes a few megabytes
 MAX_VERIFIED: Final = 10_000
@@ -70,7 +70,7 @@ class Bcrypt:
     def __init__(self, *, rounds: int = ROUNDS, threads: int | None = None) -> None:
         self._rounds = rounds
         self._threads = threads or max(1, usable_cpus() - 1)
-        self._pool = ThreadPoolExecutor(self._threads, thread_name_prefix="bcrypt")
+        self._pool = ThreadPool("bcrypt", self._threads)
         self._waiting = _Queue()
         self._running: set[Requester] = set()
         self._verified = _Verified()
@@ -96,7 +96,6 @@ class Bcrypt:
         """Drop the waiting checks, and let the threads exit."""
         self._threads = 0
         self._waiting = _Queue()
-        self._pool.shutdown(wait=False)
 
     def _next_of(self, requester: Requester) -> "_Check | None":
         """Return the only check of a requester that may be compared with a remembered password."""

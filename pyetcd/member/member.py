@@ -21,6 +21,7 @@ from pyetcd.base.certificates.tls import Certificates
 from pyetcd.base.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.base.passwords import Bcrypt
 from pyetcd.base.system import real_time as time
+from pyetcd.base.system.side_thread import run_to_end
 from pyetcd.base.tasks import Tasks
 from pyetcd.config import AUTO, Config
 from pyetcd.http.tls_port import PeerNetwork
@@ -474,7 +475,7 @@ async def _take_over_if_needed(config: Config, environment: Environment) -> None
         limit = environment.memory_limit
         container = limit() if callable(limit) else limit
         memory = choose_plan(config, container, environment.machine_memory())
-        await asyncio.to_thread(take_over, config, memory)
+        await run_to_end("takeover", lambda: take_over(config, memory))
 
 
 def _core_config(config: Config, member_id: int, environment: Environment) -> raft.CoreConfig:

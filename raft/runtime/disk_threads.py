@@ -12,11 +12,8 @@ has been killed, overwriting entries that the next process has already acknowled
 import asyncio
 import logging
 import os
-import queue
 import sys
-import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeAlias
@@ -29,7 +26,8 @@ from raft.runtime.driver import Driver
 from raft.storage.disk import DiskStorage
 from raft.storage.filesystem import NoRoom, is_full, warn_if_for_development
 from raft.storage.snapshots import SnapshotWriter
-from raft.types import SnapshotMeta
+from raft.threads import WorkerThread
+from raft.types import SnapshotMeta, StepSize
 
 # How often a full disk is checked for free space.
 ROOM_SECONDS = 1.0
@@ -40,6 +38,12 @@ IDLE_CHECK_SECONDS = 1.0
 # How often, at most, a log write also checks that the files are still in place. The rate is limited
 # because each check costs four system calls.
 WRITE_CHECK_SECONDS = 0.05
+# Small chunks of a snapshot are written in batches, because a trip to the thread costs as much as
+# hundreds of them. A batch ends at this size, or after blocking the loop for this many nanoseconds.
+BATCH_BYTES: StepSize = 256 * 1024
+BATCH_NANOSECONDS = 5_000_000
+# A chunk of this size is worth a trip of its own, so it ends its batch.
+LARGE_CHUNK_BYTES = 16 * 1024
 
 log = logging.getLogger(__name__)
 
@@ -64,41 +68,37 @@ StartWorker: TypeAlias = Callable[[asyncio.AbstractEventLoop, str, OnFailure], W
 
 
 class DiskThread:
-    """Runs jobs sequentially in a dedicated thread, and notifies the loop as each completes.
-
-    The thread starts with the first job, so a server that is never started leaks no thread.
-    """
+    """Implements `Worker` with a `WorkerThread`. After a job has failed, it runs no more."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str, on_failure: OnFailure) -> None:
         self._loop = loop
         self._on_failure = on_failure
-        self._jobs: queue.SimpleQueue[tuple[Job, Job] | None] = queue.SimpleQueue()
-        self._worker = threading.Thread(target=self._run, name=name, daemon=True)
-        self._is_started = False
+        self._thread = WorkerThread(name)
+        self._has_ended = False
 
     def submit(self, job: Job, done: Job) -> None:
-        if not self._is_started:
-            self._is_started = True
-            self._worker.start()
-        self._jobs.put((job, done))
+        self._thread.post(partial(self._run, job, done))
 
     def stop(self) -> None:
-        if self._is_started:
-            self._jobs.put(None)
-            self._worker.join()
+        self._thread.shutdown()
 
-    def _run(self) -> None:
-        while (task := self._jobs.get()) is not None:
-            job, done = task
-            try:
-                job()
-            except BaseException as error:
-                self._on_failure(error)
-                return
-            try:
-                self._loop.call_soon_threadsafe(done)
-            except RuntimeError:
-                return  # The loop is closed, so nothing is waiting for the result.
+    def _run(self, job: Job, done: Job) -> None:
+        if self._has_ended:
+            return
+        try:
+            job()
+        except BaseException as error:
+            self._end()
+            self._on_failure(error)
+            return
+        try:
+            self._loop.call_soon_threadsafe(done)
+        except RuntimeError:
+            self._end()  # The loop is closed, so nothing is waiting for the result.
+
+    def _end(self) -> None:
+        self._has_ended = True
+        self._thread.shutdown(wait=False)
 
 
 class ThreadedStorage:
@@ -140,13 +140,17 @@ class ThreadedStorage:
         self._enter = enter
         fail = partial(_fail_in, disk.wal_path, on_failure)
         self._wal_thread = start_worker(loop, "wal", fail)
-        self._snapshot_thread = ThreadPoolExecutor(1, thread_name_prefix="snapshot")
+        self._snapshot_thread = WorkerThread("snapshot")
         self._saving: asyncio.Task[None] | None = None
         self._stopping = False
+        self._is_closed = False
 
     def start(self) -> None:
         """Check for free space before the first write, and start monitoring the files."""
+        # Start the threads now, because Python starts none for a `stop` in an `atexit` handler.
+        _ = self._snapshot_thread.run(lambda: None)
         if self._disk.has_location:
+            self.wait_for_log(lambda: None)
             warn_if_for_development()
             self._schedule_check()
         if self._disk.wants_room:
@@ -204,8 +208,10 @@ class ThreadedStorage:
                 timer.cancel()
         if self._saving is not None:
             await self._saving
-        await self._loop.run_in_executor(None, self._wal_thread.stop)
-        await self._loop.run_in_executor(None, self._snapshot_thread.shutdown)
+        if not self._is_closed:
+            await self._snapshot_thread.run(self._wal_thread.stop)
+            self._is_closed = True
+            self._snapshot_thread.shutdown()
         self._disk.close()
 
     def _write(self, write: Write) -> None:
@@ -277,7 +283,7 @@ class ThreadedStorage:
         self, meta: SnapshotMeta, chunks: Iterator[bytes], done: Job, given_up: Job
     ) -> None:
         writer: SnapshotWriter | None = None
-        run = partial(self._loop.run_in_executor, self._snapshot_thread)
+        run = self._snapshot_thread.run
         started, encoding = time.perf_counter(), 0.0
         try:
             writer = await run(self._disk.begin_snapshot, meta)
@@ -285,14 +291,14 @@ class ThreadedStorage:
             # for a whole switch interval at a time.
             while True:
                 asked = time.perf_counter()
-                chunk = next(chunks, None)
+                batch = self._read_batch(chunks)
                 encoding += time.perf_counter() - asked
-                if chunk is None:
-                    break
                 if self._stopping:
                     await run(writer.abort)
                     return
-                await run(writer.write, chunk)
+                if not batch:
+                    break
+                await run(writer.write_all, batch)
             written = time.perf_counter()
             await run(writer.commit)
         except Exception as error:
@@ -318,11 +324,22 @@ class ThreadedStorage:
         self._enter(done)
         self._release(meta)
 
+    def _read_batch(self, chunks: Iterator[bytes]) -> list[bytes]:
+        """Return the next chunks to write, or an empty list after the last one."""
+        batch: list[bytes] = []
+        size_bytes, deadline = 0, self._clock() + BATCH_NANOSECONDS
+        while size_bytes < BATCH_BYTES and (chunk := next(chunks, None)) is not None:
+            batch.append(chunk)
+            size_bytes += len(chunk)
+            # An empty chunk is how a state machine asks for a pause.
+            if not 0 < len(chunk) < LARGE_CHUNK_BYTES or self._clock() >= deadline:
+                break
+        return batch
+
     def _release(self, meta: SnapshotMeta) -> None:
         """Remove old files in the snapshot thread, so that log writes are not delayed."""
         if not self._stopping:
-            removal = self._loop.run_in_executor(self._snapshot_thread, self._disk.release, meta)
-            removal.add_done_callback(self._check)
+            self._snapshot_thread.run(self._disk.release, meta).add_done_callback(self._check)
 
     def _check(self, removal: asyncio.Future[None]) -> None:
         if not removal.cancelled() and (error := removal.exception()) is not None:

@@ -143,6 +143,17 @@ class SnapshotWriter:
         if chunk:
             self._write_frame(chunk)
 
+    def write_all(self, chunks: list[bytes]) -> None:
+        """Append chunks like `write`. All but the last are copied to be written in one call."""
+        frames = []
+        for chunk in filter(None, chunks[:-1]):
+            assert len(chunk) <= MAX_CHUNK_BYTES, f"a chunk of {len(chunk)} bytes"
+            self._crc, frame = _frame(self._crc, chunk)
+            frames.append(frame)
+        if frames:
+            self._file.write(b"".join(frames))
+        self.write(chunks[-1])
+
     def commit(self) -> None:
         """Make the snapshot durable and rename it into place. Raises OSError on failure."""
         self._write_frame(b"")

@@ -6,11 +6,11 @@ snapshot neither blocks the event loop nor uses much memory.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Generator
-from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from raft.codec import encode_envelopes
 from raft.messages import Envelope
+from raft.threads import WorkerThread
 from raft.transport.channel import Channel
 from raft.transport.connection import Connection, limit
 from raft.transport.dialing import step_timeout
@@ -38,18 +38,17 @@ async def send_snapshot(
     """
     tuning, peer_id = local.tuning, envelope.recipient
     hello = local.hello(peer_id, snapshot=encode_envelopes([envelope]))
-    loop = asyncio.get_running_loop()
     # Using a single thread ensures that the file is not closed while a read is in progress.
-    thread = ThreadPoolExecutor(1, "raft-snapshot-send")
+    thread = WorkerThread("raft-snapshot-send")
     connection: Connection | None = None
     try:
-        chunks = await loop.run_in_executor(thread, local.files.open_snapshot, meta)
+        chunks = await thread.run(local.files.open_snapshot, meta)
         try:
             async with step_timeout(tuning.dial_seconds, url):
                 connection = await dial(url, hello)
             while not connection.has_answer:
                 # Reads have no timeout, because a slow local disk is not the peer's fault.
-                chunk = await loop.run_in_executor(thread, next, chunks, None)
+                chunk = await thread.run(lambda: next(chunks, None))
                 if chunk is None:
                     connection.write_frame(b"")
                     break

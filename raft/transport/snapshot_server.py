@@ -7,11 +7,11 @@ few pieces are ever in memory.
 import asyncio
 import logging
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 
 from raft.codec import DecodeError, decode_envelopes
 from raft.errors import RaftError, show_id
 from raft.messages import Envelope, InstallSnapshot
+from raft.threads import WorkerThread
 from raft.transport.connection import Connection, limit
 from raft.transport.handshake import UNAVAILABLE, Hello, Refusal
 from raft.transport.settings import Local, SnapshotFiles, SnapshotReceiver
@@ -60,12 +60,12 @@ class SnapshotServer:
         """Stream the snapshot to disk and commit it. Raises RaftError or OSError on failure."""
         loop, tuning = asyncio.get_running_loop(), self._local.tuning
         # Using a single thread ensures that the file is not aborted while a write is in progress.
-        thread = ThreadPoolExecutor(1, "raft-snapshot-receive")
+        thread = WorkerThread("raft-snapshot-receive")
         file = _File(self._local.files, meta)
         # Time spent waiting for the local disk does not count as a stall.
         waited_seconds, received_bytes = 0.0, 0
         try:
-            await loop.run_in_executor(thread, file.begin)
+            await thread.run(file.begin)
             while True:
                 asked_at = loop.time()
                 async with limit(tuning.stall_seconds, "read"):
@@ -78,10 +78,10 @@ class SnapshotServer:
                     if received_bytes < tuning.least_stall_bytes:
                         raise OSError(f"only {received_bytes} bytes in {waited_seconds:.0f} s")
                     waited_seconds, received_bytes = 0.0, 0
-                await loop.run_in_executor(thread, file.write, data)
-            await loop.run_in_executor(thread, file.commit)
+                await thread.run(file.write, data)
+            await thread.run(file.commit)
         finally:
-            ended = loop.run_in_executor(thread, file.end)
+            ended = thread.run(file.end)
             thread.shutdown(wait=False)
             # Shield the cleanup, or a second cancellation would drop it from the thread's queue.
             await asyncio.shield(ended)

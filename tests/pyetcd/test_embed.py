@@ -3,6 +3,8 @@
 import asyncio
 import gc
 import os
+import subprocess
+import sys
 import threading
 import weakref
 from contextlib import suppress
@@ -228,3 +230,46 @@ async def test_cancelled_exit_frees_the_ports_at_once(tmp_path: Path) -> None:
 async def test_invalid_flag_of_an_embedded_member_is_rejected() -> None:
     with pytest.raises(ConfigError, match="max-txn-ops"):
         Server("--max-txn-ops=many")
+
+
+OUTLIVING = """
+import asyncio, atexit, sys, threading
+from pyetcd.client import Client
+from pyetcd.embed import Server
+from pyetcd.testing import Server as Fixture
+
+def use(url):
+    with Client(url, timeout_seconds=60) as client:
+        client.user_add("ann", "secret")
+        for number in range(20):
+            client.put("key", str(number))
+        print(client.get("key").value.decode())
+
+async def main():
+    async with Server("--snapshot-count=5", *sys.argv[2:]) as etcd:
+        await etcd.wait_ready()
+        user = threading.Thread(target=use, args=[sys.argv[1]])
+        user.start()
+        while user.is_alive():
+            await asyncio.sleep(0.01)
+
+def work():
+    threading.main_thread().join()
+    asyncio.run(main())
+    use(fixture.url)
+
+fixture = Fixture()
+fixture.start()
+atexit.register(fixture.close)
+threading.Thread(target=work).start()
+"""
+
+
+@pytest.mark.slow
+async def test_members_work_after_the_main_thread_has_returned(tmp_path):
+    url, arguments = flags(tmp_path, {"a": free_port()}, "a")
+    command = [sys.executable, "-c", OUTLIVING, url, *arguments]
+    done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
+    assert "Traceback" not in done.stderr
+    assert done.stdout == "19\n19\n"
+    assert list((tmp_path / "a" / "member" / "snap").glob("*.snap"))

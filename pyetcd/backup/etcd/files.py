@@ -5,7 +5,6 @@ import os
 import sys
 from base64 import b64decode
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final, TypeAlias
@@ -24,6 +23,7 @@ from pyetcd.backup.etcd.members import SavedMembers
 from pyetcd.backup.etcd.v2 import V2Replay
 from pyetcd.base.bbolt import Database, is_database
 from pyetcd.base.scheduler import finish
+from pyetcd.base.system.side_thread import SideThread
 from pyetcd.protocol.messages import DecodeError, Message
 from pyetcd.protocol.messages.auth_service import AuthUserAddRequest, AuthUserChangePasswordRequest
 from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
@@ -123,8 +123,9 @@ def open_snapshot_file(
     `progress` is called with the size of each chunk read.
     """
     has_digest = path.stat().st_size % _SECTOR_BYTES == _DIGEST_BYTES
-    with path.open("rb", _READ_BYTES) as file, ThreadPoolExecutor(1) as other_core:
+    with path.open("rb", _READ_BYTES) as file:
         # Verify the checksum in parallel, since it takes about as long as parsing.
+        other_core = SideThread("checksum")
         checking = has_digest and not skip_hash_check and other_core.submit(check_digest, path)
         try:
             yield _open_database(file, progress)

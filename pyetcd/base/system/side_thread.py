@@ -1,15 +1,18 @@
 """Keeps file access off the event loop, because any disk or network share can hang.
 
 A hung call cannot be cancelled. In a shared pool it would hold up unrelated jobs and the process's
-exit, so each job has a daemon thread of its own, and never more than one.
+exit, so each job has a daemon thread of its own, and never more than one. Unlike Python's pools,
+these threads still work after the main thread of an embedding program has returned.
 """
 
 import asyncio
 import logging
 import sys
 import threading
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -26,12 +29,50 @@ RETRY_SECONDS: Final = 5.0
 _STOP_SECONDS: Final = 1.0
 
 
-class SideThread(Executor):
-    """Runs one blocking call at a time. It has no thread while it is idle."""
+class ThreadPool(Executor):
+    """Runs jobs in order in up to `size` daemon threads. It has no thread while it is idle."""
+
+    def __init__(self, name: str, size: int) -> None:
+        self._name = name
+        self._size = size
+        # Guards the two fields below
+        self._lock = threading.Lock()
+        self._jobs: deque[tuple[Future[Any], Callable[[], Any]]] = deque()
+        self._running = 0
+
+    def submit(self, job: Callable[..., T], /, *args: Any, **options: Any) -> Future[T]:
+        """Queue a job, without waiting for it. Raises RuntimeError if no thread can be started."""
+        done: Future[T] = Future()
+        with self._lock:
+            if self._running < self._size:
+                threading.Thread(target=self._work, name=self._name, daemon=True).start()
+                self._running += 1
+            self._jobs.append((done, partial(job, *args, **options)))
+        return done
+
+    def _work(self) -> None:
+        while self._run_next():
+            pass
+
+    def _run_next(self) -> bool:
+        with self._lock:
+            if not self._jobs:
+                self._running -= 1
+                return False
+            done, job = self._jobs.popleft()
+        if done.set_running_or_notify_cancel():
+            try:
+                done.set_result(job())
+            except BaseException as error:
+                done.set_exception(error)
+        return True
+
+
+class SideThread(ThreadPool):
+    """Runs one blocking call at a time."""
 
     def __init__(self, name: str) -> None:
-        self._name = name
-        self._thread: threading.Thread | None = None
+        super().__init__(name, 1)
         # Held until a call returns, even if its caller has stopped waiting
         self._busy = asyncio.Lock()
 
@@ -59,23 +100,20 @@ class SideThread(Executor):
             raise errors.pop()
         return results.pop()
 
-    def submit(self, job: Callable[..., T], /, *args: Any, **options: Any) -> Future[T]:
-        """Start a job after the current one, without waiting for either."""
-        done: Future[T] = Future()
-        previous = self._thread
 
-        def work() -> None:
-            if previous is not None:
-                previous.join()
-            try:
-                done.set_result(job(*args, **options))
-            except Exception as error:
-                done.set_exception(error)
+async def run_to_end(name: str, job: Callable[[], T], hurry: Callable[[], None] | None = None) -> T:
+    """Return the result of a job that changes files, which runs in a thread of its own.
 
-        thread = threading.Thread(target=work, name=self._name, daemon=True)
-        thread.start()
-        self._thread = thread
-        return done
+    A cancellation calls `hurry`, and then waits for the job to end.
+    """
+    done = asyncio.get_running_loop().run_in_executor(SideThread(name), job)
+    try:
+        return await asyncio.shield(done)
+    except asyncio.CancelledError:
+        if hurry is not None:
+            hurry()
+        await asyncio.gather(done, return_exceptions=True)
+        raise
 
 
 class BackgroundFile:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.base.system import side_thread
-from pyetcd.base.system.side_thread import BackgroundFile, SideThread
+from pyetcd.base.system.side_thread import BackgroundFile, SideThread, ThreadPool, run_to_end
 from tests.support.polling import until
 
 pytestmark = pytest.mark.asyncio
@@ -24,6 +24,36 @@ async def test_callers_that_give_up_queue_no_jobs_behind_a_hung_one() -> None:
                 await thread.run(lambda: calls.append(responds.wait()))
     responds.set()
     assert await thread.run(lambda: len(calls)) == 1
+
+
+async def test_pool_runs_every_job_in_a_limited_number_of_threads() -> None:
+    pool, may_end, loop = ThreadPool("pool", 2), threading.Event(), asyncio.get_running_loop()
+
+    def count_threads() -> int:
+        return sum(thread.name == "pool" for thread in threading.enumerate())
+
+    for _ in range(2):
+        may_end.clear()
+        jobs = [loop.run_in_executor(pool, may_end.wait, 30) for _ in range(5)]
+        assert count_threads() == 2
+        may_end.set()
+        assert await asyncio.gather(*jobs) == [True] * 5
+        await until(lambda: count_threads() == 0)
+
+
+async def test_cancellation_hurries_a_job_that_changes_files_and_waits_for_it() -> None:
+    has_begun, must_end, ends = threading.Event(), threading.Event(), []
+
+    def job() -> None:
+        has_begun.set()
+        ends.append(must_end.wait(30))
+
+    task = asyncio.create_task(run_to_end("test", job, must_end.set))
+    await until(has_begun.is_set)
+    task.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await task
+    assert ends == [True]
 
 
 async def test_data_of_a_failed_job_is_freed_without_the_garbage_collector() -> None:

@@ -102,7 +102,7 @@ def test_hung_member_dumps_its_threads_when_it_is_killed(tmp_path: Path, manager
         log = process.communicate()[1]
     assert told == ["READY=1", "WATCHDOG=1", "WATCHDOG=1"]
     assert "Fatal Python error: Aborted" in log
-    assert "disk_threads.py" in log
+    assert "raft/threads.py" in log
 
 
 @contextmanager

@@ -58,6 +58,10 @@ class CaptureFailed(RaftError):
     """The application failed to serialize its state for a snapshot."""
 
 
+class CaptureCancelled(CaptureFailed):
+    """A capture was closed before its last chunk, because the server needed the application."""
+
+
 class TimedOut(RaftError, TimeoutError):
     """No response arrived in time. The message says what the call was waiting for."""
 

@@ -12,10 +12,6 @@ from pyetcd.server.memory.budget import StateBudget
 from pyetcd.server.memory.log_size import ENTRY_BYTES, MAX_KEPT_BYTES, MEMORY_SHARE, fit_to_memory
 from raft import SnapshotPolicy
 
-# Before the next snapshot, the log must grow by this fraction of the last snapshot's size. This
-# keeps snapshot I/O proportional to client writes, however large the state is. The cost is that a
-# large state has a long log, all of which is read into memory on restart.
-LOG_SHARE: Final = 1 / 3
 # The log size at which a snapshot is due regardless of `--snapshot-count`. With large values, the
 # log could otherwise exhaust memory long before it reaches that count.
 MAX_LOG_BYTES: Final = 64 << 20
@@ -114,6 +110,7 @@ class MemberSnapshots(SnapshotPolicy):
         )
         # A member whose quota is full must still have enough memory to read its log on restart.
         least = min(
-            LOG_SHARE * self._applier.snapshot_bytes, 2 * MEMORY_SHARE * self._budget.memory_limit
+            self.least_log_bytes(self._applier.snapshot_bytes),
+            2 * MEMORY_SHARE * self._budget.memory_limit,
         )
         return (is_long or log_bytes >= self._fitting(MAX_LOG_BYTES)) and log_bytes >= least

@@ -38,6 +38,15 @@ class SnapshotPolicy(ABC):
     def is_log_long(self) -> bool:
         """Return whether the log has grown enough to warrant a new snapshot."""
 
+    @staticmethod
+    def least_log_bytes(snapshot_bytes: int) -> float:
+        """Return how much the log must grow after a snapshot of this size, before the next one.
+
+        This keeps snapshot I/O proportional to the writes, however large the state is. The cost is
+        that a large state has a long log, all of which is read into memory on restart.
+        """
+        return snapshot_bytes / 3
+
     def start(self) -> None:
         """Check every few seconds whether a snapshot is due, even if nothing is applied."""
         if self._timer is not None:

@@ -7,13 +7,16 @@ whose meaning is unambiguous, and rejects the rest before they can corrupt the s
 import inspect
 import logging
 import weakref
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import suppress
 from itertools import islice
+from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 from raft.codec import pack, unpack
-from raft.errors import CaptureFailed, InvalidRequest, RaftError
+from raft.errors import CaptureCancelled, CaptureFailed, InvalidRequest, RaftError
 from raft.moved import logger_name
+from raft.server.initial_state import InitialState
 from raft.storage.snapshots import MAX_CHUNK_BYTES
 from raft.types import Entry
 
@@ -50,7 +53,10 @@ class Context(_Place):
 
 
 class Application(Protocol[R_co]):
-    """Your state machine, which must be deterministic.
+    """Your state machine, which must be deterministic, and must start empty.
+
+    A server calls its methods on one thread, one at a time, and keeps at most one result of
+    `capture` alive. "The contract with your state machine" in raft/README.md has the details.
 
     It may define `check_command(command)`, which raises ValueError to reject a command.
     `Server.propose` runs this check first, and raises InvalidRequest with the same message.
@@ -100,7 +106,8 @@ class Frozen:
     """A result of `Application.capture` whose chunks are unaffected by later commands.
 
     The server keeps applying commands while it reads the chunks, so serializing a large state does
-    not delay writes.
+    not delay writes. It reads or closes them before it calls `capture` or `restore` again, so each
+    capture can use the same file or buffer for its copy.
     """
 
     __module__ = "raft.runtime.application"  # Earlier releases can unpickle this name.
@@ -119,6 +126,8 @@ class Runner(Generic[R_co]):
     Invariants:
       1. At most one server uses an application at a time.
       2. After `begin`, the application is in the state that it had before any server used it.
+      3. At most one result of the application's `capture` is alive, and none during `restore` or
+         after `end`.
     """
 
     def __init__(self, application: Application[R_co] | ApplicationWithContext[R_co]) -> None:
@@ -139,11 +148,13 @@ class Runner(Generic[R_co]):
             if inspect.iscoroutinefunction(method) or inspect.isasyncgenfunction(method):
                 raise InvalidRequest(f"{name} of the application must not be `async`")
         self._wants_context = _wants_context(application.apply)
+        self._reading: _Reading | None = None
 
-    def begin(self) -> None:
+    def begin(self, directory: Path | None = None) -> None:
         """Claim the application for one server, and reset it if an earlier server used it.
 
-        Raises InvalidRequest if the application is in use, or if its initial state is unknown.
+        A large initial state is kept on the disk of `directory`. Raises InvalidRequest if the
+        application is in use, or if its initial state is unknown.
         """
         use = _find_use(self.application)
         if use.is_running:
@@ -151,22 +162,35 @@ class Runner(Generic[R_co]):
                 "another server uses this application object: create one for each server"
             )
         if use.is_used:
-            if use.first_state is None:
+            if use.initial_state is None:
                 raise InvalidRequest(
                     "a previous server modified this application, and its initial state is"
-                    " unknown because capture failed: create a new application object"
+                    f" unknown because {use.problem}: create a new application object"
                 )
-            self.application.restore(iter(use.first_state))
+            self.application.restore(use.initial_state.read())
         else:
             try:
-                use.first_state = list(_read(self.application.capture()))
-            except Exception:
-                pass  # The initial state is only needed if the application is reused.
+                use.initial_state = InitialState(self._capture()[0], directory)
+            except (CaptureFailed, OSError) as error:
+                # The initial state is only needed if the application is reused.
+                use.problem = str(error)
+                self.close_capture()
         use.is_running = use.is_used = True
 
     def end(self) -> None:
         """Release the application, so that another server can use it."""
+        self.close_capture()
         _find_use(self.application).is_running = False
+
+    @property
+    def has_live_capture(self) -> bool:
+        """Whether the last result of the application's `capture` is still being read."""
+        return self._reading is not None and self._reading.is_alive
+
+    def close_capture(self) -> None:
+        """Stop reading the live capture, if any. Its reader gets CaptureCancelled."""
+        if self._reading is not None:
+            self._reading.close()
 
     def check(self, command: bytes) -> bytes:
         """Validate a command and return it as bytes.
@@ -203,18 +227,25 @@ class Runner(Generic[R_co]):
     def capture(self) -> tuple[Iterator[bytes], bool]:
         """Return the state as snapshot chunks, and whether later commands can affect them.
 
-        Both this method and the iterator can raise CaptureFailed.
+        This closes the previous capture. Both this method and the iterator can raise CaptureFailed.
         """
+        chunks, can_change = self._capture()
+        return _divide(chunks), can_change
+
+    def _capture(self) -> tuple[Iterator[bytes], bool]:
+        self.close_capture()
         try:
             chunks = self.application.capture()
-            if isinstance(chunks, list | tuple | bytes | bytearray | memoryview):
-                # Copy the chunks now, because the application may modify the object it returned.
-                return _divide(iter(list(_read(chunks)))), False
-            return _divide(_read(chunks)), not isinstance(chunks, Frozen)
+            reading = self._reading = _Reading(chunks)
         except Exception as error:
             raise CaptureFailed(f"capture raised {error!r}") from error
+        if isinstance(chunks, list | tuple | bytes | bytearray | memoryview):
+            # Copy the chunks now, because the application may modify the object it returned.
+            return iter(list(reading)), False
+        return iter(reading), not isinstance(chunks, Frozen)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
+        self.close_capture()
         try:
             self.application.restore(join_chunks(iter(chunks)))
         except (RaftError, OSError):
@@ -230,8 +261,9 @@ class _Use:
     def __init__(self) -> None:
         self.is_running = False
         self.is_used = False
-        # The application's state before any server used it, or None if `capture` failed
-        self.first_state: list[bytes] | None = None
+        # The application's state before any server used it, or else why it is unknown
+        self.initial_state: InitialState | None = None
+        self.problem = ""
 
 
 # The `_Use` of each application, keyed by `id` because applications may be unhashable. If an
@@ -268,26 +300,49 @@ def _wants_context(apply: Any) -> bool:
     return len(positional) - len(optional) > 1
 
 
-def _read(chunks: object) -> Iterator[bytes]:
-    """Iterate over the result of `capture` as bytes.
+class _Reading:
+    """One result of the application's `capture`. Iterating over it can raise CaptureFailed."""
 
-    Raises TypeError if the result is not iterable. Errors during iteration become CaptureFailed.
-    """
-    if isinstance(chunks, bytes | bytearray | memoryview):
-        chunks = (chunks,)
-    if isinstance(chunks, str) or not isinstance(chunks, Iterable):
-        raise TypeError(f"capture must return chunks of bytes, not {type(chunks).__name__}")
-    return _read_each(chunks)
+    def __init__(self, chunks: object) -> None:
+        """Raises TypeError if `chunks` is not iterable."""
+        if isinstance(chunks, bytes | bytearray | memoryview):
+            chunks = (chunks,)
+        if isinstance(chunks, str) or not isinstance(chunks, Iterable):
+            raise TypeError(f"capture must return chunks of bytes, not {type(chunks).__name__}")
+        self._source: Iterator[object] = iter(chunks)
+        self._is_started = False
+        self.is_alive = True
+
+    def __iter__(self) -> Iterator[bytes]:
+        self._is_started = True
+        # No local variable refers to the source, so that `close` frees it.
+        while self.is_alive:
+            try:
+                chunk = next(self._source)
+                if type(chunk) is not bytes:
+                    chunk = _to_bytes(chunk)
+            except StopIteration:
+                self.close()
+                return
+            except Exception as error:
+                self.close()
+                raise CaptureFailed(f"capture raised {error!r}") from error
+            yield chunk
+        raise CaptureCancelled("the capture was cancelled")
+
+    def close(self) -> None:
+        source, self._source, self.is_alive = self._source, iter(()), False
+        if isinstance(source, Generator):
+            with suppress(Exception):  # Nobody needs the chunks any more.
+                if not self._is_started:
+                    next(source, None)  # Otherwise, its `finally` and `with` blocks would not run.
+                source.close()
 
 
-def _read_each(chunks: Iterable[object]) -> Iterator[bytes]:
-    try:
-        for chunk in chunks:
-            if not isinstance(chunk, bytes | bytearray | memoryview):
-                raise TypeError(f"a chunk of capture must be bytes, not {type(chunk).__name__}")
-            yield bytes(chunk)
-    except Exception as error:
-        raise CaptureFailed(f"capture raised {error!r}") from error
+def _to_bytes(chunk: object) -> bytes:
+    if not isinstance(chunk, bytes | bytearray | memoryview):
+        raise TypeError(f"a chunk of capture must be bytes, not {type(chunk).__name__}")
+    return bytes(chunk)
 
 
 def _divide(chunks: Iterator[bytes]) -> Iterator[bytes]:

@@ -10,7 +10,14 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from raft.consensus.config import CoreConfig
-from raft.errors import InvalidRequest, PeerRejected, ProposalDropped, RaftError, Stopped
+from raft.errors import (
+    CaptureFailed,
+    InvalidRequest,
+    PeerRejected,
+    ProposalDropped,
+    RaftError,
+    Stopped,
+)
 from raft.interfaces import Recovered
 from raft.moved import logger_name
 from raft.runtime.node import Leadership, Node
@@ -18,12 +25,14 @@ from raft.runtime.peer_events import PeerEvents
 from raft.server.application import Runner
 from raft.server.conditions import Conditions, evaluate
 from raft.server.divergence.consistency_check import CHECK_KEY, ConsistencyCheck
+from raft.server.divergence.empty_start import check_empty_start
 from raft.server.divergence.outcomes import REPORT_KEY, Outcomes
-from raft.server.divergence.state_check import StateCheck
+from raft.server.divergence.state_check import Digest, StateCheck
 from raft.server.environment import Environment
 from raft.server.membership.directories import LOST, KnownDirectories
 from raft.server.membership.members import (
     Members,
+    announces,
     answer_question,
     find_objection,
     find_release,
@@ -39,6 +48,7 @@ from raft.server.state.replicated_state import ReplicatedState, encode_urls
 from raft.server.status import PeerStatus, ServerStatus
 from raft.server.tls import Certificates
 from raft.storage.disk import DiskStorage, StorageConfig, bootstrap
+from raft.threads import WorkerThread
 from raft.transport import MemberRemoved, Transport, Tuning
 from raft.transport.handshake import Hello
 from raft.types import NORMAL
@@ -83,11 +93,12 @@ class Settings:
     # The highest command version that the application supports.
     version: int
     stop_on_divergence: bool
-    digest: Callable[[], object] | None
+    digest: Digest | None
     snapshot_entries: int
     snapshot_bytes: int
     heartbeat_seconds: float
     timeout_seconds: float
+    lock_seconds: float
     storage: StorageConfig
     environment: Environment
 
@@ -122,6 +133,7 @@ class Run:
         self.barriers: set[asyncio.Event] = set()
         disk, recovered = _open_disk(settings)
         try:
+            _check_start(settings, recovered)
             self._connect(disk, recovered, repaired)
         except BaseException:
             disk.close()
@@ -197,9 +209,12 @@ class Run:
     async def copy_snapshot(self, target: Path) -> None:
         """Copy the newest snapshot to `target`. Raises OSError if the copy fails."""
         files, storage = self._settings.environment.files, self._settings.storage
-        await self._loop.run_in_executor(
-            None, copy_newest_snapshot, files, storage.snapshot_path, target
-        )
+        # The target may be slow, so it gets its own thread.
+        thread = WorkerThread("raft-backup")
+        try:
+            await thread.run(copy_newest_snapshot, files, storage.snapshot_path, target)
+        finally:
+            thread.shutdown(wait=False)
 
     async def require_current_release(self, timeout: float) -> None:
         """Lock out earlier releases before the first command that they would not understand.
@@ -266,6 +281,8 @@ class Run:
         self._events = events = _Events(self._fail)
         # The URLs that peers have announced, where they differ from those in the log.
         self._moved: dict[int, str] = {}
+        # The peers that have connected without announcing the same kind of digest as this server's
+        self._without_digest: set[int] = set()
         self._moving: set[asyncio.Task[None]] = set()
         self._outcomes = outcomes = Outcomes(
             settings.server_id, self._report, self._loop.call_later
@@ -285,6 +302,7 @@ class Run:
             recovered.entries,
             stop_on_divergence=settings.stop_on_divergence,
             digest=settings.digest,
+            is_digest_shared=lambda: self._without_digest.isdisjoint(self.state.urls),
             propose=self._propose_check,
             is_leader=lambda: self.node.core.role == "leader",
         )
@@ -303,6 +321,8 @@ class Run:
             self._fail,
         )
         introduction = introduce(recovered)
+        if settings.digest is not None:
+            introduction += f"; {settings.digest.kind}"
         directories = KnownDirectories(environment.files, settings.storage.directory)
         self._releases = KnownReleases(
             environment.files, settings.storage.directory, directories, settings.founders
@@ -321,7 +341,7 @@ class Run:
             server_tls=certificates.server if certificates else None,
             client_tls=certificates.client if certificates else None,
             find_objection=partial(self._find_objection, introduction, directories),
-            answer_question=lambda hello: answer_question(hello, self.node.core.log.last_index),
+            answer_question=lambda hello: answer_question(hello, self.node.core),
             network=environment.network,
         )
         if recovered.snapshot is not None:
@@ -424,6 +444,10 @@ class Run:
     def _learn_about(self, hello: Hello) -> None:
         if (release := find_release(hello)) is not None:
             self._releases.remember(hello.sender, release)
+            if self._settings.digest is not None and announces(hello, self._settings.digest.kind):
+                self._without_digest.discard(hello.sender)
+            else:
+                self._without_digest.add(hello.sender)
         known = self.state.urls.get(hello.sender)
         if known is not None and hello.peer_urls and hello.peer_urls != (known,):
             log.info("server %d has moved from %s to %s", hello.sender, known, hello.peer_urls[0])
@@ -516,6 +540,20 @@ class _Events(PeerEvents):
             LOST in self.refusal and self.node.core.log.commit_index <= 1
         ):
             self._fail(error)
+
+
+def _check_start(settings: Settings, recovered: Recovered) -> None:
+    """Check the application's initial state, unless a snapshot is about to replace it."""
+    digest = settings.digest
+    if digest is None or digest.is_built_in or recovered.snapshot is not None:
+        return
+    try:
+        value = digest.compute()
+    except CaptureFailed:
+        return  # The first comparison reports this.
+    files, directory = settings.environment.files, settings.storage.directory
+    is_new = all(entry.kind != NORMAL for entry in recovered.entries)
+    check_empty_start(files, directory, settings.version, value, is_new=is_new)
 
 
 def _open_disk(settings: Settings) -> tuple[DiskStorage, Recovered]:

@@ -17,6 +17,7 @@ from typing import Any, Final, Generic, Self, TypeVar, cast
 from raft.errors import InvalidRequest, OutcomeUnknown, Stopped, TimedOut
 from raft.moved import logger_name
 from raft.server.application import Application, ApplicationWithContext, Runner
+from raft.server.divergence.state_check import Digest
 from raft.server.environment import Environment
 from raft.server.leader_task import run_in_each_term
 from raft.server.membership.members import OnProgress
@@ -25,12 +26,14 @@ from raft.server.status import PeerStatus as PeerStatus
 from raft.server.status import ServerStatus
 from raft.server.tls import TLS, Certificates
 from raft.server.urls import check_founders, check_id, check_listen, check_url
-from raft.storage.disk import StorageConfig
+from raft.storage.disk import DirectoryInUse, StorageConfig
 from raft.storage.filesystem import DiskFiles
-from raft.storage.inspection import is_locked_by_killed_process
+from raft.storage.inspection import is_in_use
 from raft.transport.addresses import parse_url
 
 _LOOK_SECONDS: Final = 0.01
+# How long to wait for the directory before logging that
+_QUIET_SECONDS: Final = 1
 _SHORTEST_SECONDS: Final = 0.001
 # How many old logs and snapshots to keep. More would only fill up a small disk.
 _OLD_FILES: Final = 2
@@ -73,6 +76,7 @@ class Server(Generic[R]):
         snapshot_bytes: int = 64 * 1024 * 1024,
         heartbeat_seconds: float = 0.1,
         timeout_seconds: float = 5.0,
+        lock_seconds: float | None = None,
         environment: Environment | None = None,
     ) -> None:
         """Create a server that its peers reach at `url`, such as http://10.0.0.1:7001.
@@ -98,15 +102,19 @@ class Server(Generic[R]):
         application and returns equal bytes or strings if and only if the states are equal.
 
         The server saves a snapshot after `snapshot_entries` entries or `snapshot_bytes` of
-        commands, whichever comes first. It sends heartbeats every `heartbeat_seconds` while it
-        leads, and followers start an election after missing 10 to 20 of them. `timeout_seconds`
-        applies to calls that are not given a `timeout`. `environment` is for tests.
+        commands, whichever comes first, but not before the log has a third of the last snapshot's
+        size. It sends heartbeats every `heartbeat_seconds` while it leads, and followers start an
+        election after missing 10 to 20 of them. `timeout_seconds` applies to calls that are not
+        given a `timeout`. `start` waits up to `lock_seconds`, by default `timeout_seconds`, for
+        another process to release the directory. `environment` is for tests.
 
         Raises InvalidRequest, a subclass of ValueError, if an argument is invalid.
         """
         # The condition is negated so that it also rejects NaN.
         if not (heartbeat_seconds >= _SHORTEST_SECONDS and timeout_seconds >= _SHORTEST_SECONDS):
             raise InvalidRequest("heartbeat_seconds and timeout_seconds must be at least 0.001")
+        if lock_seconds is not None and not lock_seconds >= 0:
+            raise InvalidRequest(f"lock_seconds must be at least 0, not {lock_seconds!r}")
         check_id(cluster_id, "cluster")
         if type(version) is not int or not 1 <= version <= _LAST_VERSION:
             raise InvalidRequest(f"version must be a positive integer, not {version!r}")
@@ -136,11 +144,12 @@ class Server(Generic[R]):
             cluster_id=cluster_id,
             version=version,
             stop_on_divergence=stop_on_divergence,
-            digest=None if digest is None else partial(digest, application),
+            digest=_choose_digest(application, digest),
             snapshot_entries=snapshot_entries,
             snapshot_bytes=snapshot_bytes,
             heartbeat_seconds=heartbeat_seconds,
             timeout_seconds=timeout_seconds,
+            lock_seconds=timeout_seconds if lock_seconds is None else lock_seconds,
             storage=StorageConfig(
                 Path(directory),
                 max_wals=_OLD_FILES,
@@ -149,6 +158,7 @@ class Server(Generic[R]):
             ),
             environment=environment,
         )
+        self._has_real_files = isinstance(environment.files, DiskFiles)
         self._on_leader = on_leader or (lambda _: None)
         # The latest run, or None if the server was never started or the last start failed.
         self._run: Run | None = None
@@ -166,15 +176,30 @@ class Server(Generic[R]):
     async def start(self) -> None:
         """Recover the state from disk and connect to the peers. A stopped server can be restarted.
 
-        Raises OSError if the URL or the directory is unusable, and RaftError if the directory is
-        locked, is corrupt or belongs to another server.
+        Raises OSError if the URL or the directory is unusable, DirectoryInUse if the directory is
+        still locked after `lock_seconds`, and RaftError if it is corrupt or belongs to another
+        server.
         """
         if self._stopping is not None and not self._stopping.done():
             await asyncio.shield(self._stopping)
-        if isinstance(self._settings.environment.files, DiskFiles):
+        if self._has_real_files:
             self._settings.storage.make_absolute()
-        if self._is_stopped:
-            await self._wait_for_killed_process()
+        loop, seconds = asyncio.get_running_loop(), self._settings.lock_seconds
+        deadline = loop.time() + seconds
+        while True:
+            await self._wait_for_directory(deadline)
+            try:
+                return await self._start()
+            except DirectoryInUse as error:
+                # Before the deadline, another waiting process has been quicker.
+                if loop.time() >= deadline:
+                    raise DirectoryInUse(
+                        f"{error}, which has not released it within {seconds:g} s. Only one process"
+                        " can run a server. If this one replaces the other, raise `lock_seconds`"
+                    ) from None
+            await asyncio.sleep(_LOOK_SECONDS)
+
+    async def _start(self) -> None:
         if not self._is_stopped:
             raise InvalidRequest(f"server {self.server_id} is already running: stop it first")
         # Commands that originally failed, but would succeed with the current program.
@@ -187,7 +212,7 @@ class Server(Generic[R]):
 
     async def _try_to_start(self, repaired: set[int]) -> bool:
         """Start a run. Return False if it found more commands to skip and must be retried."""
-        self._application.begin()
+        self._application.begin(self._settings.storage.directory if self._has_real_files else None)
         self._is_stopped = False
         run: Run | None = None
         try:
@@ -352,8 +377,8 @@ class Server(Generic[R]):
         leads or counts towards the quorum. Call again without this argument to promote it.
 
         The server must be reachable at `url`. It does not count towards the quorum while it
-        receives the state, which may take a while. `on_progress` is called with two arguments: the
-        last log index on the new server, and the last log index on this one.
+        receives and restores the state, which may take a while. `on_progress` is called with two
+        arguments: the last index that the new server has applied, and this one's last log index.
 
         Raises the same errors as `propose`, and TimedOut if the new server does not respond, in
         which case you can retry later.
@@ -421,14 +446,23 @@ class Server(Generic[R]):
         self._run.check()
         return self._run
 
-    async def _wait_for_killed_process(self) -> None:
-        """Wait for a killed process to finish its last write and release the directory lock."""
-        loop = asyncio.get_running_loop()
-        last_try = loop.time() + self._settings.timeout_seconds
-        while is_locked_by_killed_process(self._settings.storage):
-            if loop.time() > last_try:
-                return
+    async def _wait_for_directory(self, deadline: float) -> None:
+        """Wait for a process that is stopping or was killed to release the directory."""
+        loop, storage = asyncio.get_running_loop(), self._settings.storage
+        warn_at = loop.time() + _QUIET_SECONDS
+        while self._is_stopped and loop.time() < deadline and is_in_use(storage):
+            if loop.time() >= warn_at:
+                warn_at = deadline
+                log.warning("waiting for another process to release %s", storage.directory)
             await asyncio.sleep(_LOOK_SECONDS)
+
+
+def _choose_digest(application: object, digest: Callable[[Any], object] | None) -> Digest | None:
+    if digest is not None:
+        return Digest(partial(digest, application), is_built_in=False)
+    # A subclass of `Objects` does not inherit its digest, which would miss any additional state.
+    built_in = vars(type(application)).get("_raft_digest")
+    return None if built_in is None else Digest(partial(built_in, application), is_built_in=True)
 
 
 def _check_async(function: object) -> None:

@@ -57,7 +57,7 @@ def inspect_storage(config: StorageConfig) -> Inspection:
     """
     files = DiskFiles()
     check_format(files, config)
-    found = Inspection(in_use=_is_locked(config.directory) or _is_locked(config.wal_path))
+    found = Inspection(in_use=is_in_use(config))
     found.unfinished = sorted(
         path
         for directory in (config.snapshot_path, config.wal_path)
@@ -87,6 +87,11 @@ def lock_storage(
     RaftError if that check fails or the directories are in use, and OSError if I/O fails.
     """
     return lock_directories(DiskFiles(), config, any_format=any_format)
+
+
+def is_in_use(config: StorageConfig) -> bool:
+    """Return whether any process holds the lock on the directories."""
+    return _is_locked(config.directory) or _is_locked(config.wal_path)
 
 
 def is_locked_by_killed_process(config: StorageConfig) -> bool:

@@ -1,9 +1,13 @@
 """An in-memory cluster of `raft.Server`s, and the faults that a test can inject into it."""
 
 import asyncio
+import inspect
 from collections.abc import Callable, Collection
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory, mkdtemp
 from types import TracebackType
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Generic, Self, TypeAlias, TypeVar
 
 from raft.errors import RaftError, Stopped
 from raft.membership import is_majority
@@ -20,6 +24,7 @@ _LOOK_SECONDS: Final = 0.01
 
 A = TypeVar("A")
 T = TypeVar("T")
+Factory: TypeAlias = Callable[[], A] | Callable[[Path], A]
 
 
 class Cluster(Generic[A]):
@@ -34,9 +39,12 @@ class Cluster(Generic[A]):
     """
 
     def __init__(
-        self, make_application: Callable[[], A], servers: int = 3, *, seed: int = 0, **options: Any
+        self, make_application: Factory[A], servers: int = 3, *, seed: int = 0, **options: Any
     ) -> None:
         """Create a cluster. `make_application` is a factory for the application, such as its class.
+
+        If the factory requires an argument, it gets the `Path` of a real directory for the server's
+        own files, which survives restarts.
 
         `seed` makes the random network delays and lost writes reproducible. `options`, such as
         `snapshot_entries`, are passed to `Server`.
@@ -48,7 +56,9 @@ class Cluster(Generic[A]):
         self._seed = seed
         # The default application factory and options for `start`.
         self._program = make_application, options
-        self._programs: dict[int, tuple[Callable[[], Any], dict[str, Any]]] = {}
+        self._programs: dict[int, tuple[Factory[Any], dict[str, Any]]] = {}
+        self._runners: dict[int, Disturbed] = {}
+        self._files: TemporaryDirectory[str] | None = None
         self._mistakes: list[str] = []
         self._founders = {server_id: self.url(server_id) for server_id in range(1, servers + 1)}
         self._computers: dict[int, Computer] = {}
@@ -88,6 +98,9 @@ class Cluster(Generic[A]):
             await self.stop(server_id)
         if self._ending:
             await asyncio.wait(self._ending)
+        if self._files is not None:
+            self._files.cleanup()
+            self._files = None
 
     async def _compare_states(self) -> None:
         assert not self._mistakes, self._mistakes[0]
@@ -104,10 +117,11 @@ class Cluster(Generic[A]):
             try:
                 # Group servers by applied index, since some may lag if the test is still proposing.
                 index = server.status().applied_index
-                chunks, _ = server._application.capture()
-                states.setdefault(index, {})[server_id] = self._programs[server_id][0], list(chunks)
             except RaftError:
-                pass  # The server has stopped, or its application cannot capture its state.
+                continue  # The server has stopped.
+            if (chunks := self._runners[server_id].read_state()) is not None:
+                maker = partial(self._make, self._programs[server_id][0])
+                states.setdefault(index, {})[server_id] = maker, chunks
         for same_index in states.values():
             difference = find_difference(same_index)
             assert not difference, (
@@ -115,6 +129,18 @@ class Cluster(Generic[A]):
                 "so it uses no clock, random numbers, files or the order of a set. `restore` must "
                 "replace the whole state"
             )
+
+    def _make(self, factory: Callable[..., Any], server_id: int | None = None) -> Any:
+        """Create the application of a server, or else one that shares its files with no other."""
+        if not _requires_argument(factory):
+            return factory()
+        if self._files is None:
+            self._files = TemporaryDirectory(prefix="raft-test-", ignore_cleanup_errors=True)
+        if server_id is None:
+            return factory(Path(mkdtemp(dir=self._files.name)))
+        directory = Path(self._files.name, f"server{server_id}")
+        directory.mkdir(exist_ok=True)
+        return factory(directory)
 
     def _slow_down_threads(self) -> None:
         """Keep snapshot threads slower than the disks, so that commands run during snapshots."""
@@ -129,7 +155,7 @@ class Cluster(Generic[A]):
         return f"http://server{server_id}:7001"
 
     async def start(
-        self, server_id: int, make_application: Callable[[], Any] | None = None, **options: Any
+        self, server_id: int, make_application: Factory[Any] | None = None, **options: Any
     ) -> Server[Any]:
         """Start a server with a new application instance and its existing disk.
 
@@ -137,6 +163,8 @@ class Cluster(Generic[A]):
         leader.add_server(4, cluster.url(4))`. To test an upgrade, stop a server and start it with
         another `make_application` and `version=2`. That server keeps the new factory and options
         when it is started again.
+
+        Fails the test if the new instance still has the state of the previous one.
         """
         assert server_id not in self.servers, f"server {server_id} is running"
         computer = self._find_computer(server_id)
@@ -144,7 +172,7 @@ class Cluster(Generic[A]):
         maker, options = make_application or maker, known_options | options
         self._programs[server_id] = maker, options
         founders = self._founders if server_id in self._founders else None
-        application = maker()
+        application = self._make(maker, server_id)
         server: Server[Any] = Server(
             server_id,
             application,
@@ -152,7 +180,9 @@ class Cluster(Generic[A]):
             environment=computer.start_process(),
             **{"url": self.url(server_id), "founders": founders} | options,
         )
-        server._application = Disturbed(application, server_id, maker, self._mistakes)
+        runner = Disturbed(application, server_id, partial(self._make, maker), self._mistakes)
+        runner.predecessor = self._runners.get(server_id)
+        server._application = self._runners[server_id] = runner
         await server.start()
         self.servers[server_id], self.applications[server_id] = server, application
         return server
@@ -160,6 +190,7 @@ class Cluster(Generic[A]):
     async def stop(self, server_id: int) -> None:
         """Stop a server gracefully."""
         await self.servers.pop(server_id).stop()
+        self._runners[server_id].record_last_state()
 
     async def leader(self) -> Server[Any]:
         """Wait until a majority follows a leader, and return that server."""
@@ -197,6 +228,7 @@ class Cluster(Generic[A]):
         server = self.servers.pop(server_id)
         self.network.disconnect(server_id, silently=lose_power)
         self._find_computer(server_id).kill(lose_power=lose_power)
+        self._runners[server_id].record_last_state()
         task = asyncio.ensure_future(server.stop())
         self._ending.add(task)
         task.add_done_callback(self._ending.discard)
@@ -232,3 +264,13 @@ class Cluster(Generic[A]):
         if server_id not in self._computers:
             self._computers[server_id] = Computer(self.network, server_id, self._seed)
         return self._computers[server_id]
+
+
+def _requires_argument(factory: Callable[..., object]) -> bool:
+    try:
+        inspect.signature(factory).bind()
+    except TypeError:
+        return True
+    except ValueError:
+        pass  # Some C functions have no signature.
+    return False

@@ -1,13 +1,16 @@
 """Exposes common application bugs that would stay hidden when all servers share one process.
 
 It simulates two ways in which real servers differ: their clocks, and the iteration order of sets.
+It also notices a `Frozen` that is not frozen, and a state that survives a restart.
 """
 
 import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
+from pathlib import Path
 from typing import Any, Final, TypeAlias
 
+from raft.errors import CaptureFailed
 from raft.server.application import Runner
 from raft.types import Entry
 
@@ -33,12 +36,38 @@ class Disturbed(Runner[Any]):
         """Wrap `application`. An error is added to `mistakes` if a command alters a snapshot."""
         super().__init__(application)
         self._mistakes = mistakes
+        self._has_applied = False
         self._server_id = server_id
         self._make_application = make_application
+        # The states in which the server has found the application at first, and has left it at last
+        self.first_state: list[bytes] | None = None
+        self.last_state: list[bytes] | None = None
+        # The runner of the same server before it was restarted
+        self.predecessor: Disturbed | None = None
+
+    def begin(self, directory: Path | None = None) -> None:
+        """Claim the application, and check that it has not inherited its predecessor's state."""
+        super().begin(directory)
+        self.first_state = self.read_state()
+        earlier, self.predecessor = self.predecessor, None
+        if earlier is None or self.first_state is None:
+            return
+        if earlier.first_state != earlier.last_state == self.first_state:
+            self.end()
+            raise AssertionError(
+                f"the application of server {self._server_id} does not start empty, but with the "
+                "state from before the restart, so the log's commands would be applied twice. If it"
+                " keeps its state in files, it must start with empty ones"
+            )
+
+    def record_last_state(self) -> None:
+        """Remember the state, because the server is stopping."""
+        self.last_state = self.read_state() if self._has_applied else self.first_state
 
     def apply(self, entry: Entry, command: bytes, version: int = 1) -> Any:
         """Apply a command, with a different clock and set ordering on each server."""
         _reorder_sets(getattr(self.application, "__dict__", {}).values(), 3**self._server_id)
+        self._has_applied = True
         clock = time.time
         if clock is _CLOCK:  # Leave the clock alone if the test has patched it.
             time.time = lambda: _CLOCK() + self._server_id * _HOUR
@@ -50,9 +79,17 @@ class Disturbed(Runner[Any]):
     def capture(self) -> tuple[Iterator[bytes], bool]:
         """Capture the state, and check that later commands do not alter a `Frozen` snapshot."""
         chunks, can_change = super().capture()
-        if can_change:
+        if can_change or not self.has_live_capture:
             return chunks, can_change
-        return self._compare(list(super().capture()[0]), chunks), can_change
+        right = list(chunks)  # Read these first, because only one capture may be alive.
+        return self._compare(right, super().capture()[0]), can_change
+
+    def read_state(self) -> list[bytes] | None:
+        """Return the current state's chunks, or None if `capture` fails."""
+        try:
+            return list(super().capture()[0])
+        except CaptureFailed:
+            return None
 
     def _compare(self, right: list[bytes], chunks: Iterator[bytes]) -> Iterator[bytes]:
         seen = []

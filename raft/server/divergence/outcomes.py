@@ -80,7 +80,8 @@ class Outcomes:
 
     def has_failed_before(self, command_index: int) -> bool:
         """Return whether the command had failed on a majority before this server started."""
-        raised = self._recalled.get(command_index, set())
+        if (raised := self._recalled.get(command_index)) is None:
+            return False
         return is_majority(len(raised.intersection(self.voters)), len(self.voters))
 
     def count(self, entry: Entry) -> None:

@@ -2,14 +2,15 @@
 
 1. The leader proposes a question entry. So does a server that has just started, and any server
    whose leader runs an earlier release that never proposes one.
-2. Each server captures its state at that entry, and computes its digests in a thread.
+2. Each server captures its state at that entry, and computes its digests in a thread. It skips this
+   step if a snapshot needs the capture, or if all servers have a `digest` function.
 3. Each server proposes its digests as an answer entry, and logs an error if the answers differ.
 
 The output of `capture` is opaque, and may include data that legitimately differs between servers,
 such as a timestamp. A server that differs from the majority therefore stops only if the results of
 `apply` differ too, or if `stop_on_divergence` is set. If the program supplies a `digest` function,
-that alone decides whether two states differ. The other digests are still sent, for servers that do
-not have the function yet.
+that alone decides whether two states differ. The other digests are only needed while a server
+lacks the function, or runs release 1.9 or earlier.
 
 Comparisons begin once all initial servers have connected. They run at startup, every ten seconds
 while commands arrive, and every minute otherwise. A restarted server also compares its replayed
@@ -24,7 +25,7 @@ from itertools import combinations
 from typing import Any, Final, NamedTuple, cast
 
 from raft.codec import pack, unpack
-from raft.errors import CaptureFailed
+from raft.errors import CaptureCancelled, CaptureFailed
 from raft.membership import is_majority
 from raft.moved import logger_name
 from raft.server.divergence.consistency_check import (
@@ -38,6 +39,7 @@ from raft.server.divergence.consistency_check import (
 )
 from raft.server.divergence.state_digest import StateDigester, StateDigests
 from raft.server.divergence.state_formats import hash_value
+from raft.threads import WorkerThread
 from raft.types import Entry
 
 # The prefix for this module's entries. Release 1.1 parses them as server 0's answer to question -1
@@ -59,6 +61,29 @@ _BATCH_CHUNKS: Final = 1_000
 log = logging.getLogger(logger_name(__name__))
 
 
+class Digest(NamedTuple):
+    """A function that identifies the state exactly."""
+
+    function: Callable[[], object]
+    # Whether the function comes from `raft.objects`, not from the program
+    is_built_in: bool
+
+    @property
+    def kind(self) -> str:
+        """The name by which a server announces this function to its peers."""
+        return "built-in digest" if self.is_built_in else "own digest"
+
+    def compute(self) -> int:
+        """Return a hash of the function's result. Raises CaptureFailed."""
+        try:
+            value = self.function()
+        except Exception as error:
+            raise CaptureFailed(f"digest raised {error!r}") from error
+        if not isinstance(value, bytes | str):
+            raise CaptureFailed(f"digest must return bytes or str, not {type(value).__name__}")
+        return hash_value(value)
+
+
 class _Answer(NamedTuple):
     # The index of the entry at which the state was captured.
     question: int
@@ -73,16 +98,26 @@ class _Answer(NamedTuple):
         # Release 1.2 expects a tuple of three digests, so the newer ones follow as extra fields.
         # Release 1.3 stops for a difference in `content` if the field after it matches its own, so
         # that field is always None.
-        state = self.state
-        return STATE_KEY + pack((*self[:4], state[:3], state.content, None, state.exact))
+        question, server_id, version, results, state = self
+        # Releases up to 1.9 must not compare digests that were not computed, or the built-in digest
+        # with a program's. They ignore a negative version, and the last field.
+        version = version if state.is_captured else -version
+        exact = (None, state.exact) if state.is_built_in else (state.exact, None)
+        fields = question, server_id, version, results, state[:3], state.content, None, *exact
+        return STATE_KEY + pack(fields)
 
     @classmethod
     def decode(cls, data: bytes) -> "_Answer":
         fields = cast("tuple[Any, ...]", unpack(data[len(STATE_KEY) :]))
         question, server_id, version, results, oldest_digests = fields[:5]
-        content, _, exact = (*fields[5:], None, None, None)[:3]
-        state = StateDigests(*oldest_digests)._replace(content=content, exact=exact)
-        return cls(question, server_id, version, results, state)
+        content, _, exact, built_in = (*fields[5:], None, None, None, None)[:4]
+        state = StateDigests(*oldest_digests)._replace(
+            content=content,
+            exact=exact if built_in is None else built_in,
+            is_built_in=built_in is not None,
+            is_captured=version > 0,
+        )
+        return cls(question, server_id, abs(version), results, state)
 
 
 class StateCheck:
@@ -95,11 +130,15 @@ class StateCheck:
         recovered: list[Entry],
         *,
         stop_on_divergence: bool,
-        digest: Callable[[], object] | None,
+        digest: Digest | None,
+        is_digest_shared: Callable[[], bool],
         propose: Callable[[bytes], None],
         is_leader: Callable[[], bool],
     ) -> None:
-        """Initialize the check from the `recovered` log entries. `propose` may drop entries."""
+        """Initialize the check from the `recovered` log entries.
+
+        `is_digest_shared` returns whether all servers have one. `propose` may drop entries.
+        """
         # The current voters. A majority of them decides which state is correct.
         self.voters: tuple[int, ...] = ()
         # Whether a command or a membership change was applied since the last question.
@@ -108,6 +147,7 @@ class StateCheck:
         self._version = version
         self._stop_on_divergence = stop_on_divergence
         self._digest = digest
+        self._is_digest_shared = is_digest_shared
         self._propose = propose
         self._is_leader = is_leader
         self._loop = asyncio.get_running_loop()
@@ -151,10 +191,16 @@ class StateCheck:
                 if entry.index > self._last_recovered:
                     self._asked_at = self._loop.time()
 
-    def take(self, entry: Entry, capture: Callable[[], tuple[Digests, Iterator[bytes]]]) -> None:
+    def take(
+        self,
+        entry: Entry,
+        summarize: Callable[[], Digests],
+        capture: Callable[[], Iterator[bytes] | None],
+    ) -> None:
         """Handle a question or an answer. Raises StatesDiffer if this server must stop.
 
-        `capture` returns the digests of the `apply` results and the current state's chunks.
+        `summarize` returns the digests of the `apply` results. `capture` returns the current
+        state's chunks, or None if they are not available.
         """
         if entry.data != _QUESTION:
             answer = _Answer.decode(entry.data)
@@ -168,25 +214,14 @@ class StateCheck:
                 self._task.cancel()
             began_at = self._loop.time()
             try:
-                exact = self._exact_digest()
-                results, chunks = capture()
+                exact = None if self._digest is None else self._digest.compute()
+                results = summarize()
+                chunks = None if exact is not None and self._is_digest_shared() else capture()
             except CaptureFailed as error:
                 self._report_failed_capture(error)
             else:
                 answering = self._answer(entry.index, results, chunks, exact, began_at)
                 self._task = self._loop.create_task(answering)
-
-    def _exact_digest(self) -> int | None:
-        """Hash the result of the program's `digest` function, if any. Raises CaptureFailed."""
-        if self._digest is None:
-            return None
-        try:
-            value = self._digest()
-        except Exception as error:
-            raise CaptureFailed(f"digest raised {error!r}") from error
-        if not isinstance(value, bytes | str):
-            raise CaptureFailed(f"digest must return bytes or str, not {type(value).__name__}")
-        return hash_value(value)
 
     def _poll(self) -> None:
         self.start()
@@ -202,21 +237,25 @@ class StateCheck:
         self,
         question: int,
         results: Digests,
-        chunks: Iterator[bytes],
+        chunks: Iterator[bytes] | None,
         exact: int | None,
         began_at: float,
     ) -> None:
-        digester = StateDigester()
+        state = StateDigests(0, 0, 0, is_captured=False)
         try:
-            while batch := _read_batch(chunks):
-                await self._loop.run_in_executor(None, digester.add, batch)
+            if chunks is not None:
+                state = await _digest_chunks(chunks)
+        except CaptureCancelled:
+            pass  # A snapshot has taken over.
         except CaptureFailed as error:
             self._report_failed_capture(error)
             return
-        state = await self._loop.run_in_executor(None, digester.finish)
-        state = state._replace(exact=exact)
         seconds = self._loop.time() - began_at
         self._pause_seconds = max(_PAUSE_SECONDS, _PAUSE_PER_SECOND * seconds)
+        if self._digest is not None:
+            state = state._replace(exact=exact, is_built_in=self._digest.is_built_in)
+        elif not state.is_captured:
+            return
         self._own = _Answer(question, self._server_id, self._version, results, state)
         if question > self._last_recovered:
             self._propose(self._own.encode())
@@ -235,12 +274,15 @@ class StateCheck:
             self._log_once(logging.ERROR, STATES_DIFFER)
             self._compare_with_majority(answers)
             return
+        pairs = list(combinations((other.state for other in answers.values()), 2))
+        if not all(one.are_comparable(other) for one, other in pairs):
+            return
         if len(answers) > 1:
             self._suspects.difference_update(answers)
         if STATES_DIFFER in self._logged and not self.states_differ:
             self._logged.clear()  # Log the next divergence too.
-        pairs = combinations((other.state for other in answers.values()), 2)
-        reordered = [(one, other) for one, other in pairs if one.ordered != other.ordered]
+        captured = [(one, other) for one, other in pairs if one.is_captured and other.is_captured]
+        reordered = [(one, other) for one, other in captured if one.ordered != other.ordered]
         if any(not one.are_exact(other) for one, other in reordered):
             self._log_once(
                 logging.WARNING,
@@ -295,7 +337,8 @@ class StateCheck:
             self._log_once(
                 logging.ERROR,
                 f"after replaying its log, server {self._server_id} has a state that differs from "
-                f"the one it had before the restart. {ADVICE}",
+                "the one it had before the restart. If the application keeps its state in files, "
+                f"it must start with empty ones. {ADVICE}",
             )
 
     def _report_failed_capture(self, error: CaptureFailed) -> None:
@@ -309,6 +352,16 @@ class StateCheck:
 
 def _contents_differ(answers: dict[int, _Answer]) -> bool:
     return any(a.state.differs(b.state) for a, b in combinations(answers.values(), 2))
+
+
+async def _digest_chunks(chunks: Iterator[bytes]) -> StateDigests:
+    digester, thread = StateDigester(), WorkerThread("raft-compare")
+    try:
+        while batch := _read_batch(chunks):
+            await thread.run(digester.add, batch)
+        return await thread.run(digester.finish)
+    finally:
+        thread.shutdown(wait=False)
 
 
 def _read_batch(chunks: Iterator[bytes]) -> list[bytes]:

@@ -45,12 +45,18 @@ class StateDigests(NamedTuple):
     content: int | None = None
     # A hash of what the program's `digest` function returned, if it has one.
     exact: int | None = None
+    # Whether `exact` comes from the digest of `raft.objects`, which differs from any program's.
+    is_built_in: bool = False
+    # False if the state was not captured, so that only `exact` has a meaning.
+    is_captured: bool = True
 
     def differs(self, other: "StateDigests") -> bool:
         """Return whether the states seem to differ in more than the order of their items."""
         if self.are_exact(other):
             return self.exact != other.exact
-        return self.flat_sum != other.flat_sum or len({self.content, other.content} - {None}) > 1
+        return self.are_comparable(other) and (
+            self.flat_sum != other.flat_sum or len({self.content, other.content} - {None}) > 1
+        )
 
     def clearly_differs(self, other: "StateDigests") -> bool:
         """Return whether the difference is certain enough to stop a server.
@@ -59,11 +65,17 @@ class StateDigests(NamedTuple):
         """
         if self.are_exact(other):
             return self.exact != other.exact
-        return self.flat_sum != other.flat_sum and self.byte_sum != other.byte_sum
+        return self.are_comparable(other) and (
+            self.flat_sum != other.flat_sum and self.byte_sum != other.byte_sum
+        )
 
     def are_exact(self, other: "StateDigests") -> bool:
         """Return whether both states have the program's own digest, which overrides the others."""
-        return self.exact is not None and other.exact is not None
+        return None not in (self.exact, other.exact) and self.is_built_in == other.is_built_in
+
+    def are_comparable(self, other: "StateDigests") -> bool:
+        """Return whether both states have a digest of the same kind."""
+        return self.are_exact(other) or (self.is_captured and other.is_captured)
 
 
 class ByteSum:

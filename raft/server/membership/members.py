@@ -1,8 +1,8 @@
 """Adds servers to a cluster and removes them, one at a time.
 
 A new server starts as a learner, which receives the log but does not count towards the quorum. It
-becomes a voter only once it has nearly caught up. A new server therefore cannot delay commits by
-being unreachable or slow to copy the state.
+becomes a voter only once it has loaded the state and has nearly caught up. A new server therefore
+cannot delay commits by being unreachable, or slow to copy or to restore the state.
 """
 
 import asyncio
@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
+from raft.consensus.core import Core
 from raft.consensus.state import LEARNER_BEHIND
 from raft.errors import (
     InvalidRequest,
@@ -46,6 +47,7 @@ from raft.server.state.replicated_state import (
     explain_version,
 )
 from raft.transport import Transport
+from raft.transport.dialing import StepTimeout
 from raft.transport.handshake import Hello
 from raft.transport.relay_removal import find_essential_link
 
@@ -60,6 +62,8 @@ _FOUNDERS: Final = "founders "
 _INVITATION: Final = "add_server"
 _RETRY_SECONDS: Final = 0.1
 _STEP_SECONDS: Final = 0.5
+# How long a new server may be too busy to respond, because `restore` blocks its event loop
+RESTORE_SECONDS: Final = 600
 
 OnProgress: TypeAlias = Callable[[int, int], object]
 
@@ -90,6 +94,11 @@ def find_release(hello: Hello) -> Release | None:
     if _RELEASE in parts:
         return Release.CURRENT if _CURRENT in parts else Release.VERSIONS
     return Release.REPORTS if any(_split(hello.text)) else Release.FIRST
+
+
+def announces(hello: Hello, feature: str) -> bool:
+    """Return whether a connecting server's introduction names a feature."""
+    return feature in hello.text.split("; ")
 
 
 def _split(introduction: str) -> tuple[str, str]:
@@ -130,9 +139,9 @@ def find_objection(
     return directories.find_objection(hello.sender, directory_id) if hello.sender in urls else ""
 
 
-def answer_question(hello: Hello, last_index: int) -> str:
-    """Respond to an `add_server` invitation with this server's last log index."""
-    return str(last_index) if hello.text == _INVITATION else ""
+def answer_question(hello: Hello, core: Core) -> str:
+    """Respond to an `add_server` invitation with the last index that this server has applied."""
+    return str(0 if core.restoring else core.applied_index) if hello.text == _INVITATION else ""
 
 
 @dataclass(eq=False, repr=False)
@@ -262,31 +271,38 @@ class Members:
         """Wait until the server has caught up, and promote it if `votes` is true."""
         loop = asyncio.get_running_loop()
         core = self.node.core
-        heard_at, wanted_index = loop.time(), core.log.last_index
+        heard_at = busy_since = loop.time()
+        wanted_index = core.log.commit_index
         while server_id not in core.configuration.voters:
             transport, needed = self.transport, self.state.version
             version = transport.command_version(server_id) if transport.hears(server_id) else 0
             if 0 < version < needed:
                 reason = explain_version(version, needed)
                 raise InvalidRequest(f"server {server_id} cannot join: {reason}")
-            try:
-                if version < needed or not votes:
-                    await asyncio.sleep(_RETRY_SECONDS)  # The server may not have connected yet.
-                else:
+            applied_index, is_busy = await self._find_progress(server_id, url, wanted_index)
+            if not is_busy:
+                busy_since = loop.time()
+            if on_progress is not None:
+                on_progress(min(applied_index, core.log.last_index), core.log.last_index)
+            has_state = applied_index >= wanted_index
+            if has_state and not votes:
+                return
+            if has_state and version >= needed:
+                try:
                     await self._change(Change(ADD_VOTER, server_id), {}, _STEP_SECONDS)
-            except ProposalDropped as error:
-                if error.reason == LEARNER_BEHIND and self.transport.is_connected(server_id):
-                    heard_at = loop.time()
-            except OutcomeUnknown:
-                pass
-            if on_progress is not None or not votes:
-                last_index = await self._find_last_index(server_id, url)
-                if on_progress is not None:
-                    on_progress(min(last_index, core.log.last_index), core.log.last_index)
-                if not votes and last_index >= wanted_index:
+                    if on_progress is not None:
+                        on_progress(core.log.last_index, core.log.last_index)
                     return
-                if not votes and self.transport.is_connected(server_id):
+                except ProposalDropped as error:
+                    if error.reason == LEARNER_BEHIND and transport.is_connected(server_id):
+                        heard_at = loop.time()
+                except OutcomeUnknown:
+                    pass
+            else:
+                is_alive = is_busy or transport.is_connected(server_id)
+                if is_alive and not has_state and loop.time() - busy_since < RESTORE_SECONDS:
                     heard_at = loop.time()
+                await asyncio.sleep(_RETRY_SECONDS)
             if loop.time() - heard_at > self.timeout_seconds:
                 raise ProposalDropped(
                     f"server {server_id} at {url} stopped responding before it had caught up. It"
@@ -294,13 +310,19 @@ class Members:
                     " remove it"
                 )
 
-    async def _find_last_index(self, server_id: int, url: str) -> int:
-        """Return the server's last log index, or 0 if it does not respond."""
+    async def _find_progress(self, server_id: int, url: str, wanted_index: int) -> tuple[int, bool]:
+        """Return the index that a server has applied, or 0 if unknown, and whether it is busy.
+
+        A busy server's kernel accepts the connection, but the server does not respond.
+        """
         try:
             answer = await self.transport.ask(server_id, url, _INVITATION)
+        except StepTimeout as error:
+            return 0, error.step.endswith("handshake")
         except (PeerRejected, OSError):
-            return 0
-        return int(answer) if answer.isdecimal() else 0
+            return 0, False
+        # The earliest releases report no index, so only the leader's view of their log counts.
+        return int(answer) if answer.isdecimal() else wanted_index, False
 
     async def _change(self, change: Change, urls: Mapping[int, str], timeout: float | None) -> None:
         context = encode_urls(urls)

@@ -2,7 +2,9 @@
 
 import asyncio
 import random
+import secrets
 from collections.abc import Callable
+from itertools import count
 from typing import Final
 
 from raft.errors import OutcomeUnknown, ProposalDropped, Stopped
@@ -47,6 +49,8 @@ class Proposals:
         self._timeout_seconds = timeout_seconds
         self._check_running = check_running
         self._explain = explain
+        # Not from `rng`, which is the same in all processes that fork after creating the server.
+        self._tokens = count(secrets.randbits(63))
         self._window = Window(state, timeout_seconds, explain)
         # Admit proposals only once this server has caught up. Otherwise, a snapshot from the leader
         # could replace the state, and the proposals' results would be unknown.
@@ -83,6 +87,10 @@ class Proposals:
         finally:
             self._window.leave(0, answered=True)
 
+    def make_token(self) -> str:
+        """Return a string that no other call in the cluster gets, without a system call."""
+        return f"{next(self._tokens):016x}"
+
     def end(self, reason: str) -> None:
         """Fail all pending calls, because the server has stopped."""
         self._state.fail_all(reason)
@@ -94,6 +102,8 @@ class Proposals:
         seconds = self._timeout_seconds * max(1, -(-size_bytes // PART_BYTES))
         if timeout is None:
             await self._window.enter(size_bytes)
+        elif self._window.try_to_enter(size_bytes):
+            seconds = timeout  # This avoids a timer, which costs as much as the rest of the call.
         else:
             began_at = self._loop.time()
             try:

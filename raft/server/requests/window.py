@@ -56,10 +56,16 @@ class Window:
         self._is_open = True
         self._admit_next()
 
+    def try_to_enter(self, size_bytes: int) -> bool:
+        """Admit a proposal unless it would have to wait, and return whether it was admitted."""
+        if self._waiting or not self._has_room(size_bytes):
+            return False
+        self.admit(size_bytes)
+        return True
+
     async def enter(self, size_bytes: int) -> None:
         """Wait until a proposal is admitted. Raises ProposalDropped if the queue stalls."""
-        if not self._waiting and self._has_room(size_bytes):
-            self.admit(size_bytes)
+        if self.try_to_enter(size_bytes):
             return
         if not self._waiting:
             self._moved_at = self.now

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Final, Self
 
-from raft.errors import CaptureFailed
+from raft.errors import CaptureCancelled, CaptureFailed
 from raft.types import StepSize
 
 # How much one step reads before the event loop does other work, such as sending heartbeats.
@@ -43,16 +43,11 @@ class Capture:
             return self._read.popleft()
         raise self._failure or StopIteration
 
-    def finish(self) -> None:
-        """Read all remaining chunks now, because the application's state is about to change."""
-        while not self._has_ended:
-            self._read_next()
-
     def cancel(self) -> None:
-        """Stop reading, because the server is shutting down."""
+        """Stop reading, because the chunks are no longer needed."""
         if not self._has_ended:
             # Make the iterator raise, or the truncated snapshot would look complete.
-            self._failure = CaptureFailed("the server has stopped")
+            self._failure = CaptureCancelled("the capture was stopped")
         self._has_ended = True
         self._next_step.cancel()
 

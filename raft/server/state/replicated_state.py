@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple, Self, cast
 
 from raft.codec import pack, unpack
 from raft.errors import (
+    CaptureCancelled,
     CaptureFailed,
     CommandFailed,
     InvalidRequest,
@@ -30,7 +31,7 @@ from raft.membership import REMOVE, ConfigChange, decode_change
 from raft.moved import logger_name
 from raft.server.application import MAX_COMMAND_BYTES, Runner, join_chunks
 from raft.server.divergence.consistency_check import CHECK_KEY, ConsistencyCheck, Digests
-from raft.server.divergence.outcomes import Outcomes
+from raft.server.divergence.outcomes import REPORT_KEY, Outcomes
 from raft.server.divergence.state_check import STATE_KEY, StateCheck
 from raft.server.state.capture import Capture
 from raft.server.state.parts import KEY_BYTES, PART_KEY, RELEASE_KEY, Parts, find_key
@@ -47,6 +48,8 @@ _CURRENT_RELEASE: Final = b"install the release of pyetcd that the other servers
 FORCED_KEY: Final = b"raft.Server:lost"
 # The key prefix for the library's own entries. Commands have random keys, so none starts with it.
 _OWN_KEYS: Final = b"raft.Server:"
+# The keys of the entries that the application never sees
+_NO_COMMANDS: Final = REPORT_KEY, CHECK_KEY, RELEASE_KEY
 
 log = logging.getLogger(logger_name(__name__))
 
@@ -84,6 +87,7 @@ class ReplicatedState:
       1. The application receives each command exactly once, in log order.
       2. After a command raises, nothing is applied until a majority has confirmed the failure.
       3. Nothing is applied while a capture is reading state that could change.
+      4. A snapshot cancels the capture of a comparison, but not the other way round.
     """
 
     def __init__(
@@ -132,6 +136,12 @@ class ReplicatedState:
         self._capture: Capture | None = None
         # Why the last capture failed, or "".
         self.capture_problem = ""
+        # Whether the last snapshot gave way to a restore, for example
+        self.was_cancelled = False
+        # The size of the application's state in the last snapshot that was read or restored
+        self.snapshot_bytes = 0
+        # Whether the last capture was for a snapshot, not for a comparison
+        self._is_for_snapshot = False
         # Committed entries that have not been applied yet. Empty except after a failed command and
         # during a capture.
         self._queue: deque[Entry] = deque()
@@ -207,7 +217,8 @@ class ReplicatedState:
 
     def capture(self) -> Iterator[bytes]:
         """Return the state as snapshot chunks. CaptureFailed can be raised here or on iteration."""
-        self.capture_problem = ""
+        self.capture_problem, self.was_cancelled = "", False
+        self._is_for_snapshot = True
         try:
             chunks = self._capture_application()
         except CaptureFailed as error:
@@ -229,19 +240,36 @@ class ReplicatedState:
             chunks = self._capture = Capture(chunks, self._end_capture)
         return chunks
 
-    def _capture_for_check(self) -> tuple[Digests, Iterator[bytes]]:
-        return self._check.summarize(), join_chunks(self._capture_application())
+    def abandon_snapshot(self) -> None:
+        """Close the capture of a snapshot that has failed."""
+        if self._is_for_snapshot:
+            self._application.close_capture()
+
+    def _capture_for_check(self) -> Iterator[bytes] | None:
+        """Return the application's chunks, or None while a snapshot is reading them."""
+        if self._is_for_snapshot and self._application.has_live_capture:
+            return None
+        self._is_for_snapshot = False
+        return join_chunks(self._capture_application())
 
     def _watch(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
         try:
-            yield from chunks
+            yield from self._measure(chunks)
+        except CaptureCancelled:
+            self.was_cancelled = True
+            raise
         except CaptureFailed as error:
             self.capture_problem = str(error)
             raise
 
+    def _measure(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        size_bytes = 0
+        for chunk in chunks:
+            size_bytes += len(chunk)
+            yield chunk
+        self.snapshot_bytes = size_bytes
+
     def restore(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> None:
-        if self._capture is not None:
-            self._capture.finish()
         rest = iter(chunks)
         header = SnapshotHeader.decode(next(rest))
         self._check.digests, self.recovery_index = header.digests, header.recovery_index
@@ -252,7 +280,7 @@ class ReplicatedState:
         self.removed = set(header.removed)
         self._on_members()
         self._parts.restore(itertools.islice(rest, header.parts))
-        self._application.restore(rest)
+        self._application.restore(self._measure(rest))
         self._queue.clear()
         self._failure = None
         self.has_advanced.set()
@@ -307,17 +335,8 @@ class ReplicatedState:
                 _, self._applied_version = decode_urls(context[KEY_BYTES:])
             elif entry.kind != NORMAL:
                 self._drop_before(entry.term)
-            elif self._outcomes.is_report(entry):
-                if problem := self._outcomes.compare(entry, self._first_index):
-                    raise RaftError(problem)
-            elif entry.data.startswith(STATE_KEY):
-                self._states.take(entry, self._capture_for_check)
-            elif entry.data.startswith(CHECK_KEY):
-                self._check.take(entry, self._outcomes.voters)
-            elif entry.data.startswith(RELEASE_KEY):
-                self.needs_current_release = True
-                self._on_members()
-                self._finish(entry.data, None)
+            elif entry.data.startswith(_NO_COMMANDS):
+                self._take_own(entry)
             elif (command := self._read(entry)) is not None:
                 self._states.has_changed = True
                 try:
@@ -333,6 +352,20 @@ class ReplicatedState:
                 self._finish(entry.data, result)
             queue.popleft()
         self.has_advanced.set()
+
+    def _take_own(self, entry: Entry) -> None:
+        """Handle an entry that starts with one of `_NO_COMMANDS`."""
+        if self._outcomes.is_report(entry):
+            if problem := self._outcomes.compare(entry, self._first_index):
+                raise RaftError(problem)
+        elif entry.data.startswith(STATE_KEY):
+            self._states.take(entry, self._check.summarize, self._capture_for_check)
+        elif entry.data.startswith(CHECK_KEY):
+            self._check.take(entry, self._outcomes.voters)
+        else:
+            self.needs_current_release = True
+            self._on_members()
+            self._finish(entry.data, None)
 
     def _apply(self, entry: Entry, command: bytes) -> object:
         if entry.index not in self.repaired:
@@ -354,13 +387,13 @@ class ReplicatedState:
         """Return an entry's command, or None if the command is still incomplete."""
         if self._parts:
             self._parts.forget_before(entry.time)
-        if not entry.data.startswith(PART_KEY):
-            if entry.data.startswith(_OWN_KEYS):
-                raise RaftError(
-                    f"a later release of pyetcd has written entry {entry.index}: install the one "
-                    "that the other servers run"
-                )
+        if not entry.data.startswith(_OWN_KEYS):
             return entry.data[KEY_BYTES:]
+        if not entry.data.startswith(PART_KEY):
+            raise RaftError(
+                f"a later release of pyetcd has written entry {entry.index}: install the one "
+                "that the other servers run"
+            )
         try:
             command = self._parts.add(entry)
         except ProposalDropped as error:
@@ -391,7 +424,7 @@ class ReplicatedState:
                 self._fail(key, ProposalDropped("the leader changed"))
 
     def _finish(self, data: bytes, result: object) -> None:
-        proposal = self.waiting.pop(find_key(data), None)
+        proposal = self.waiting.pop(find_key(data), None) if self.waiting else None
         if proposal is not None and not proposal.result.done():
             proposal.result.set_result(result)
 

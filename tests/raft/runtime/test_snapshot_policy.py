@@ -17,12 +17,19 @@ from tests.support.virtual_time import virtual
 @virtual
 async def test_full_disk_leads_to_a_snapshot_which_frees_the_log() -> None:
     saved: list[float] = []
-    log = SimpleNamespace(size_since=int, has_gap=False)
+    log = SimpleNamespace(size_since=bool, has_gap=False)
     core = SimpleNamespace(
-        applied_index=5, snapshot_index=5, disk_full=True, needs_snapshot=False, log=log
+        applied_index=5,
+        snapshot_index=5,
+        unsnapshotted_bytes=5,
+        disk_full=True,
+        needs_snapshot=False,
+        log=log,
     )
     node: Any = SimpleNamespace(core=core, save_snapshot=saved.append)
-    state: Any = SimpleNamespace(is_behind=False, is_capturing=False, expected_bytes=0)
+    state: Any = SimpleNamespace(
+        is_behind=False, is_capturing=False, expected_bytes=0, snapshot_bytes=0
+    )
     policy = ServerSnapshots(node, state, max_entries=100, max_bytes=100)
     policy.start()
     await asyncio.sleep(6)
@@ -42,11 +49,20 @@ async def test_full_disk_leads_to_a_snapshot_which_frees_the_log() -> None:
 async def test_each_abandoned_snapshot_delays_the_next_attempt() -> None:
     attempts: list[Any] = []
     core = SimpleNamespace(
-        applied_index=6, snapshot_index=5, disk_full=True, log=SimpleNamespace(size_since=int)
+        applied_index=6,
+        snapshot_index=5,
+        unsnapshotted_bytes=5,
+        disk_full=True,
+        log=SimpleNamespace(size_since=bool),
     )
     node: Any = SimpleNamespace(core=core, save_snapshot=attempts.append)
     state: Any = SimpleNamespace(
-        is_behind=False, is_capturing=False, expected_bytes=0, capture_problem=""
+        is_behind=False,
+        is_capturing=False,
+        expected_bytes=0,
+        capture_problem="",
+        snapshot_bytes=0,
+        abandon_snapshot=bool,
     )
     policy = ServerSnapshots(node, state, max_entries=100, max_bytes=100)
     for count in range(2):

@@ -63,7 +63,7 @@ def test_pending_call_fails_when_another_thread_stops_the_server(tmp_path: Path)
 
 def test_failed_start_raises_its_error(tmp_path: Path) -> None:
     with make(tmp_path) as server:
-        other = raft.Server(1, Counter(), tmp_path, "http://127.0.0.1:1")
+        other = raft.Server(1, Counter(), tmp_path, "http://127.0.0.1:1", lock_seconds=0)
         with pytest.raises(raft.DirectoryInUse):
             raft.BlockingServer(other).start()
         assert server.propose(b"1") == 1

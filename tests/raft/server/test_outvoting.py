@@ -45,12 +45,13 @@ async def answer(server_id: int, replica: Replica, log: list[bytes], is_strict: 
         [],
         stop_on_divergence=is_strict,
         digest=None,
+        is_digest_shared=bool,
         propose=log.append,
         is_leader=bool,
     )
     check.ask()
     question = Entry(1, 1, NORMAL, log.pop())
-    check.take(question, lambda: ((0, replica.results), iter([replica.state])))
+    check.take(question, lambda: (0, replica.results), lambda: iter([replica.state]))
     await asyncio.sleep(1)
     return check
 
@@ -82,10 +83,10 @@ async def test_server_stops_if_outvoted_and_either_strict_or_its_results_differ(
         tested.voters = voters
         # It must not stop before its own answer, which is the last, has told the others.
         for data in log[:-1] * 2:
-            tested.take(Entry(2, 1, NORMAL, data), pytest.fail)
+            tested.take(Entry(2, 1, NORMAL, data), pytest.fail, pytest.fail)
         must_stop = majority and (is_strict or all(one.results != OWN.results for one in majority))
         with pytest.raises(StatesDiffer) if must_stop else nullcontext():
-            tested.take(Entry(3, 1, NORMAL, log[-1]), pytest.fail)
+            tested.take(Entry(3, 1, NORMAL, log[-1]), pytest.fail, pytest.fail)
 
 
 @pytest.mark.slow
@@ -120,7 +121,7 @@ async def test_server_keeps_running_if_one_of_the_majority_has_its_bytes_reorder
             tested = await answer(server_id, Replica(state, server_id), log, is_strict=True)
         tested.voters = (1, 2, 3)
         for data in log:
-            tested.take(Entry(2, 1, NORMAL, data), pytest.fail)
+            tested.take(Entry(2, 1, NORMAL, data), pytest.fail, pytest.fail)
         assert tested.states_differ
 
 

@@ -1,15 +1,20 @@
-"""Servers stay linearizable while they crash, join, leave, and save snapshots."""
+"""Servers stay linearizable while they crash, join, leave, and save snapshots.
+
+They also keep the contract with their state machines.
+"""
 
 import asyncio
 import json
 import random
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
 import pytest
 
-from raft import OutcomeUnknown, RaftError, Server
+from raft import OutcomeUnknown, RaftError, Server, Stopped
 from raft.testing import Cluster
+from tests.raft.server.contract import Strict
 from tests.support.virtual_time import virtual
 
 
@@ -40,7 +45,7 @@ class Call(NamedTuple):
 
 
 class Run:
-    def __init__(self, cluster: Cluster[Names], rng: random.Random) -> None:
+    def __init__(self, cluster: Cluster[Strict], rng: random.Random) -> None:
         self.cluster = cluster
         self.rng = rng
         self.loop = asyncio.get_running_loop()
@@ -67,6 +72,18 @@ class Run:
                 pass
             self.calls.append(Call(name, began_at, self.loop.time(), place))
             await asyncio.sleep(self.rng.random() / 2)
+
+    async def read_states(self) -> None:
+        """Make snapshots and comparisons compete for the state machines."""
+        saving = []
+        while not self.is_over:
+            server = self.choose()
+            with suppress(Stopped):
+                server._find_run()._states.ask()
+            await asyncio.sleep(self.rng.random() / 50)
+            saving.append(asyncio.create_task(server.save_snapshot()))
+            await asyncio.sleep(self.rng.random())
+        await asyncio.gather(*saving, return_exceptions=True)
 
     async def crash(self) -> None:
         server_id = self.choose().server_id
@@ -111,10 +128,20 @@ class Run:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @virtual
-async def test_commands_are_linearizable_while_servers_fail(seed: int) -> None:
-    async with Cluster(Names, seed=seed, snapshot_entries=40) as cluster:
+async def test_commands_are_linearizable_while_servers_fail(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    breaches: list[str] = []
+    monkeypatch.setattr("raft.runtime.disk_threads.BATCH_BYTES", 1)
+    monkeypatch.setattr("raft.server.divergence.state_check._BATCH_CHUNKS", 1)
+
+    def make() -> Strict:
+        return Strict(Names(), breaches, is_frozen=seed != 0)
+
+    async with Cluster(make, seed=seed, snapshot_entries=40) as cluster:
         run = Run(cluster, random.Random(seed))
         writers = [asyncio.create_task(run.write()) for _ in range(5)]
+        writers.append(asyncio.create_task(run.read_states()))
         faults = [run.crash, run.separate, run.fill_disk, run.replace] * 3
         run.rng.shuffle(faults)
         for fault in faults:
@@ -125,7 +152,8 @@ async def test_commands_are_linearizable_while_servers_fail(seed: int) -> None:
         orders = []
         for server_id, server in cluster.servers.items():
             await server.read_barrier()
-            orders.append(cluster.applications[server_id].order)
+            orders.append(cluster.applications[server_id].application.order)
         assert orders == [orders[0]] * 3
         assert len(orders[0]) > 50
         run.check(orders[0])
+    assert breaches == []

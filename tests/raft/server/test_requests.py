@@ -64,7 +64,7 @@ async def test_start_waits_for_the_last_write_of_a_killed_process(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     is_locked = iter([True, True, False])
-    monkeypatch.setattr("raft.server.server.is_locked_by_killed_process", lambda _: next(is_locked))
+    monkeypatch.setattr("raft.server.server.is_in_use", lambda _: next(is_locked))
     async with Cluster(Counter, servers=1) as cluster:
         assert list(is_locked) == []
         assert await cluster.servers[1].propose(b"1") == 1

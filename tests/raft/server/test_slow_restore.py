@@ -1,0 +1,85 @@
+"""A new server votes only after it has restored its snapshot, however long that takes."""
+
+import asyncio
+import threading
+import time
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raft import BlockingServer, ProposalDropped, Server
+from raft.server.membership.members import RESTORE_SECONDS
+from raft.testing import Cluster
+from raft.transport.dialing import StepTimeout
+from scripts.harness.processes import free_port
+from tests.raft.server.applications import Counter
+from tests.support.polling import until
+from tests.support.virtual_time import virtual
+
+
+@pytest.mark.slow
+def test_writes_continue_while_a_second_server_restores(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raft.runtime.driver.CATCH_UP_BYTES", 0)
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    class Slow(Counter):
+        def restore(self, chunks: Iterable[bytes]) -> None:
+            has_begun.set()
+            may_end.wait(60)
+            super().restore(chunks)
+
+    urls = {number: f"http://127.0.0.1:{free_port()}" for number in (1, 2)}
+    options: dict[str, Any] = {"founders": {1: urls[1]}, "timeout_seconds": 20}
+    first, second = (
+        BlockingServer(Server(number, Slow(), tmp_path / str(number), url, **options))
+        for number, url in urls.items()
+    )
+    with first, second, ThreadPoolExecutor() as threads:
+        first.propose(b"1")
+        first.run(first.server.save_snapshot())
+        adding = threads.submit(first.run, first.server.add_server(2, urls[2]))
+        try:
+            assert has_begun.wait(60)
+            for total in range(2, 12):
+                time.sleep(0.1)
+                assert first.propose(b"1") == total
+            assert not first.read(first.server.status).servers[2].votes
+        finally:
+            may_end.set()
+        adding.result()
+        assert first.read(first.server.status).servers[2].votes
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("responds_again", [True, False])
+@virtual
+async def test_add_server_waits_for_a_busy_server_but_not_for_ever(responds_again: bool) -> None:
+    async with Cluster(Counter, 1, heartbeat_seconds=1, timeout_seconds=30) as cluster:
+        server = await cluster.leader()
+        await cluster.start(2)
+        transport = server._find_run().transport
+        ask = transport.ask
+
+        async def time_out(_id: int, url: str, *_: object) -> str:
+            await asyncio.sleep(5)
+            raise StepTimeout(url, "peer handshake", 5)
+
+        adding = asyncio.create_task(server.add_server(2, cluster.url(2)))
+        await until(lambda: 2 in server.urls)
+        cluster.partition([2])
+        transport.ask = time_out
+        await asyncio.sleep(RESTORE_SECONDS - 1)
+        assert not adding.done()
+        if responds_again:
+            cluster.heal()
+            transport.ask = ask
+            await adding
+        else:
+            with pytest.raises(ProposalDropped, match="stopped responding"):
+                await adding
+        assert server.status().servers[2].votes == responds_again

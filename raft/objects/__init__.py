@@ -8,8 +8,8 @@ With a `raft.BlockingServer`, the methods need no `await`. An object is created 
 its values must be JSON-serializable. `Objects` is the state machine, and the other classes
 send it commands. `Handle`, their base class, describes the `timeout` that every method accepts.
 
-For type checking, containers take their value type as a parameter, as in `Dict[int]`. With a
-blocking server, use `Dict[int, raft.BlockingServer[Any]]`.
+For type checking, containers take their value type as a parameter, as in `Dict[int]`. The server
+type is inferred, but an annotation needs it too: `Dict[int, raft.BlockingServer[Any]]`.
 """
 
 from raft.objects.containers import Counter, Dict, Queue

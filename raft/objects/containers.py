@@ -6,7 +6,7 @@ import logging
 import math
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Generic, cast
+from typing import TYPE_CHECKING, Any, Generic, cast, overload
 
 from raft.errors import InvalidRequest, RaftError, TimedOut
 from raft.objects.handle import (
@@ -21,6 +21,8 @@ from raft.objects.handle import (
     operation,
 )
 from raft.objects.state import decode
+from raft.server.blocking import BlockingServer
+from raft.server.server import Server
 
 log = logging.getLogger(__name__)
 
@@ -49,6 +51,16 @@ class Dict(Handle[S_co], Generic[V, S_co]):
     """A dictionary with string keys and values of type `V`."""
 
     _kind = "dict"
+
+    if TYPE_CHECKING:
+        # Infer the server type even in `Dict[int](server, name)`, where it would get its default.
+        @overload
+        def __new__(cls, server: Server[Any], name: str) -> "Dict[V, Server[Any]]": ...
+        @overload
+        def __new__(
+            cls, server: BlockingServer[Any], name: str
+        ) -> "Dict[V, BlockingServer[Any]]": ...
+        def __new__(cls, server: Any, name: str) -> Any: ...
 
     @operation
     def set(self, key: str, value: V, *, timeout: float | None = None) -> Call[None]:
@@ -124,6 +136,16 @@ class Queue(Handle[S_co], Generic[V, S_co]):
     """
 
     _kind = "queue"
+
+    if TYPE_CHECKING:
+        # Infer the server type even in `Queue[int](server, name)`, where it would get its default.
+        @overload
+        def __new__(cls, server: Server[Any], name: str) -> "Queue[V, Server[Any]]": ...
+        @overload
+        def __new__(
+            cls, server: BlockingServer[Any], name: str
+        ) -> "Queue[V, BlockingServer[Any]]": ...
+        def __new__(cls, server: Any, name: str) -> Any: ...
 
     @operation
     def put(self, item: V, *, timeout: float | None = None) -> Call[int]:

@@ -4,7 +4,6 @@ import asyncio
 import functools
 import json
 import math
-import secrets
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
@@ -133,7 +132,8 @@ class Handle(Generic[S_co]):
     ) -> Any:
         """Apply an action at most once, to this object or to `name`, and return the result."""
         target = self._name if name is None else name
-        command = json.dumps([secrets.token_hex(8), action, target, *arguments]).encode()
+        token = self._server._find_run().proposals.make_token()
+        command = json.dumps([token, action, target, *arguments]).encode()
         clock = asyncio.get_running_loop().time
         deadline = clock() + (DEFAULT_SECONDS if timeout is None else _limit(timeout))
         if action in NEW_ACTIONS:
@@ -175,8 +175,9 @@ class Operation(Protocol[P, T]):  # type: ignore[misc]  # T appears only in what
     def __get__(self, instance: Handle[Server[Any]], owner: Any) -> Callable[P, Call[T]]: ...
     @overload
     def __get__(self, instance: Handle[BlockingServer[Any]], owner: Any) -> Callable[P, T]: ...
+    # An overload for any instance would also match the others, so mypy would infer `Any` for all.
     @overload
-    def __get__(self, instance: Any, owner: Any) -> Callable[..., Any]: ...
+    def __get__(self, instance: None, owner: Any) -> Callable[..., Any]: ...
 
 
 def operation(

@@ -13,7 +13,7 @@ import secrets
 import time
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from raft.consensus.cluster_time import PAUSE_SECONDS
 from raft.errors import InvalidRequest, OutcomeUnknown, ProposalDropped, RaftError, TimedOut
@@ -118,7 +118,8 @@ class Lock(Handle[S_co]):
     def __enter__(self) -> int:
         if self._blocking is None:
             raise InvalidRequest("with a raft.Server, use `async with` to acquire a lock")
-        return self.acquire()  # type: ignore[no-any-return]  # `cast` could be interrupted.
+        blocking: Any = self
+        return blocking.acquire()  # type: ignore[no-any-return]  # `cast` could be interrupted.
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         owner = self._owner

@@ -1,14 +1,22 @@
 """The state machine behind the built-in objects, which also serves as an example application."""
 
 import json
+from collections import deque
 from collections.abc import Iterable, Iterator
+from copy import copy
+from itertools import islice
 from typing import Any, Final
 
-from raft.server.application import Context
+from raft.server.application import Context, Frozen
 
 _KINDS: Final = ("counter", "dict", "queue", "lock", "answer")
 # How long a command's result is remembered, so that a retried command is not applied twice.
 _ANSWER_SECONDS: Final = 60
+_DECODER: Final = json.JSONDecoder()
+# Any number below this can be encoded.
+_SMALL: Final = 2**64
+# How many results are encoded in one call
+_BATCH_ANSWERS: Final = 500
 # Actions that release 1.1 and earlier do not support.
 NEW_ACTIONS: Final = frozenset({"compare_and_set", "setdefault", "update"})
 
@@ -24,24 +32,28 @@ class Objects:
     def __init__(self) -> None:
         # All objects by kind and name. The "answer" kind maps each recent token to (time, result).
         self.state: dict[str, dict[str, Any]] = {kind: {} for kind in _KINDS}
+        # The tokens, oldest first. Finding the first key of a dictionary gets slower with each one
+        # that is deleted.
+        self._tokens: deque[str] = deque()
 
     def apply(self, command: bytes, context: Context) -> Any:
-        token, action, name, *arguments = json.loads(command)
-        answers = self.state["answer"]
+        token, action, name, *arguments = _parse(command)
+        answers, tokens, seconds = self.state["answer"], self._tokens, context.seconds
         if token not in answers:
-            answers[token] = context.seconds, self._change(action, name, arguments, context)
-            # Expire old results, which come first in insertion order.
-            while next(iter(answers.values()))[0] < context.seconds - _ANSWER_SECONDS:
-                del answers[next(iter(answers))]
+            answers[token] = seconds, self._change(action, name, arguments, context)
+            tokens.append(token)
+            while answers[tokens[0]][0] < seconds - _ANSWER_SECONDS:
+                del answers[tokens.popleft()]
         return answers[token][1]
 
     def _change(self, action: str, name: str, arguments: list[Any], context: Context) -> Any:
         counters, dicts, queues, locks, _ = self.state.values()
         match action, arguments:
-            case "add", [int() | float() as number]:
+            case "add", [number] if isinstance(number, (int, float)):
                 total = counters.get(name, 0) + number
                 # Raises ValueError for infinity, or for an integer too long to put in a snapshot.
-                json.dumps(total, allow_nan=False)
+                if not -_SMALL < total < _SMALL:
+                    json.dumps(total, allow_nan=False)
                 counters[name] = total
                 return total
             case "set", [str(key), str(value)]:
@@ -89,16 +101,47 @@ class Objects:
         """
         return [[name, len(entries)] for name, entries in self.state["dict"].items()]
 
-    def capture(self) -> Iterator[bytes]:
-        for kind, objects in self.state.items():
-            for name, value in objects.items():
-                yield json.dumps([kind, name, value]).encode()
+    def _raft_digest(self) -> str:
+        """Identify the state for `Server`, which compares the results of commands separately."""
+        return json.dumps(self.state | {"answer": len(self.state["answer"])})
+
+    def capture(self) -> Iterable[bytes]:
+        # Shallow copies suffice, because the values in dictionaries and queues are strings.
+        state = {kind: objects.copy() for kind, objects in self.state.items()}
+        for kind in ("dict", "queue"):
+            state[kind] = {name: copy(value) for name, value in state[kind].items()}
+        return Frozen(_encode(state))
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         self.state = {kind: {} for kind in _KINDS}
         for chunk in chunks:
             kind, name, value = json.loads(chunk)
-            self.state[kind][name] = value
+            self.state[kind][name] = tuple(value) if kind == "answer" else value
+        self._tokens = deque(self.state["answer"])
+
+
+def _parse(command: bytes) -> Any:
+    """Return `json.loads(command)`, in a third of the time for the commands of `Handle`."""
+    try:
+        value, end = _DECODER.raw_decode(command.decode("ascii"))
+        if end == len(command):
+            return value
+    except ValueError:
+        pass
+    return json.loads(command)
+
+
+def _encode(state: dict[str, dict[str, Any]]) -> Iterator[bytes]:
+    """Yield one JSON array for each object and each result, which is what all releases read."""
+    answers = iter(state.pop("answer").items())
+    for kind, objects in state.items():
+        for name, value in objects.items():
+            yield json.dumps([kind, name, value]).encode()
+    while rows := [("answer", *answer) for answer in islice(answers, _BATCH_ANSWERS)]:
+        # Encode many rows at once, which is several times faster, and then split them. Strings
+        # cannot contain these separators, because their quotes and newlines are escaped.
+        text = json.dumps(rows)[1:-1].replace(']], ["answer", ', ']]\n["answer", ')
+        yield from text.encode().split(b"\n")
 
 
 def latest_seconds(objects: Objects) -> float:

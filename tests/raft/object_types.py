@@ -17,6 +17,8 @@ async def use(server: Server[Any], blocking: BlockingServer[Any]) -> None:
     assert_type(await Lock(server, "report").acquire(), int)
 
     assert_type(Dict[int, BlockingServer[Any]](blocking, "ports").get("web"), int | None)
+    assert_type(Dict[int](blocking, "ports").get("web"), int | None)
+    assert_type(Queue[str](blocking, "jobs").take(), str | None)
     assert_type(Dict(blocking, "anything").keys(), list[str])
     assert_type(Counter(blocking, "visits").add(), float)
     assert_type(Lock(blocking, "report").acquire(timeout=1), int)

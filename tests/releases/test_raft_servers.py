@@ -14,7 +14,7 @@ import pytest
 
 from raft.runtime.driver import CATCH_UP_BYTES
 from scripts.harness.processes import free_port, wait_for
-from scripts.harness.releases import MIXED, RELEASES, ROOT, extract
+from scripts.harness.releases import MIXED, PREVIOUS, RELEASES, ROOT, extract
 from tests.releases.selection import case
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
@@ -251,6 +251,66 @@ def test_states_are_compared_alongside_an_earlier_release(
         number == wrong for number in range(3)
     ]
     assert "differs from the majority's" in servers[wrong].log
+
+
+COUNTING = """
+import asyncio, json, logging, sys, raft
+from raft.objects import Counter, Objects
+
+async def main(number, directory, ports):
+    logging.basicConfig(level=logging.INFO)
+    raft.runtime.driver.CATCH_UP_BYTES = 0
+    urls = {at: f"http://127.0.0.1:{port}" for at, port in enumerate(ports.split(","), 1)}
+    objects, number = Objects(), int(number)
+    options = {"founders": urls, "stop_on_divergence": True, "timeout_seconds": 30}
+    async with raft.Server(number, objects, directory, urls[number], **options) as server:
+        states, counter = server._find_run()._states, Counter(server, "total")
+        while line := (await asyncio.to_thread(sys.stdin.readline)).strip():
+            await server.read_barrier()
+            if line == "add":
+                await asyncio.gather(*(counter.add(1, timeout=30) for _ in range(100)))
+            elif line == "snapshot":
+                await server.save_snapshot()
+            elif line == "damage":
+                objects.state["counter"]["total"] += 1
+            elif line == "compare":
+                last = server.status().applied_index
+                while not any(at > last and len(answers) == 3
+                              for at, answers in states._answers.items()):
+                    states.ask()
+                    await asyncio.sleep(1)
+            total = objects.state["counter"].get("total", 0)
+            print(json.dumps([total, len(objects.state["answer"])]), flush=True)
+
+asyncio.run(main(*sys.argv[1:]))
+"""
+
+
+def test_objects_are_copied_to_the_previous_release_and_compared_with_it(
+    servers: list[Server], tmp_path: Path
+) -> None:
+    old = extract(RELEASES[PREVIOUS])
+    if old is None:
+        pytest.skip(f"git does not have {PREVIOUS}")
+    program = tmp_path / "counting.py"
+    program.write_text(COUNTING)
+    first, second, last = servers
+    for server in servers:
+        server.start(ROOT, program)
+    assert last.ask("compare") == [0, 0]
+    last.end()
+    assert first.ask("add") == [100, 100]
+    for server in (first, second):
+        assert server.ask("snapshot") == [100, 100]
+    # The old release gets a snapshot, and finds answers without captures in its own log.
+    last.start(old, program)
+    assert last.ask("compare") == [100, 100]
+    assert RECEIVED in last.log
+    assert not any("differ" in server.log for server in servers)
+    last.ask("damage")
+    first.ask("compare")
+    assert last.ask("status") == "ended"
+    assert "differs from the majority's" in last.log
 
 
 def use(servers: list[Server], large: int = 0) -> int:

@@ -1,6 +1,7 @@
 """The examples, run as their docstrings say."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -13,6 +14,7 @@ from tests.cluster.local_cluster import three_free_ports
 
 _PROGRAM = Path(__file__).parents[2] / "examples" / "counter.py"
 _EMBEDDED = _PROGRAM.with_name("embedded.py")
+_DATABASE = _PROGRAM.with_name("database.py")
 _NEW_VERSION = _PROGRAM.with_name("new_version.py")
 
 
@@ -109,6 +111,47 @@ def test_program_can_be_upgraded_while_its_servers_run(tmp_path: Path) -> None:
         servers[3] = start("1", 3)
         assert servers[3].end() == 1
         assert servers[1].type(b"1") == b"8"
+    finally:
+        for server in servers.values():
+            server.kill()
+
+
+@pytest.mark.slow
+def test_database_keeps_its_rows_while_servers_are_killed_wiped_and_added(tmp_path: Path) -> None:
+    ports: list[int | str] = [free_port() for _ in range(3)]
+    servers = {number: _Server(tmp_path, number, ports, _DATABASE) for number in (1, 2, 3)}
+    count = 0
+
+    def insert(number: int) -> None:
+        """Add a row through one server, and check that all have each row once."""
+        nonlocal count
+        wait_for(lambda: servers[number].type(b"SELECT 1") == b"[(1,)]", 60, "a leader")
+        count += 1
+        assert servers[number].type(b"INSERT INTO t VALUES (%d)" % count) == b"[]"
+        for server in servers.values():
+            wait_for(lambda: server.type(b"SELECT 1") == b"[(1,)]", 60, "a leader")  # noqa: B023
+            assert server.type(b"SELECT n FROM t").decode() == str([*zip(range(1, count + 1))])
+
+    try:
+        wait_for(lambda: servers[1].type(b"CREATE TABLE IF NOT EXISTS t (n)") == b"[]", 60)
+        insert(1)
+        # The first restart replays the whole log, and the second one starts from a snapshot.
+        for backup in (tmp_path / "first", tmp_path / "second"):
+            for server in servers.values():
+                server.kill()
+            for number in servers:
+                servers[number] = _Server(tmp_path, number, ports, _DATABASE)
+            insert(2)
+            for server in servers.values():
+                assert server.type(b"backup %b" % bytes(backup)) == b"ok"
+        servers.pop(3).kill()
+        shutil.rmtree(tmp_path / "server3")
+        insert(1)
+        assert servers[1].type(b"remove 3") == b"ok"
+        servers[4] = _Server(tmp_path, 4, ["--join", ports[2]], _DATABASE)
+        wait_for(lambda: servers[1].type(f"add 4 {ports[2]}".encode()) == b"ok", 60, "server 4")
+        servers.pop(1).kill()
+        insert(4)
     finally:
         for server in servers.values():
             server.kill()

@@ -134,15 +134,15 @@ from pyetcd.client import AsyncClient
 def live():
     with asyncio.Runner() as runner:
         client = AsyncClient.from_environment()
-        yield runner, runner.run(client.settings("app/config/", dict))
+        yield runner, runner.run(client.settings("app/config/db/", dict))
         runner.run(client.close())
 
 @pytest.mark.parametrize("_", range(2))
 def test_it(etcd, live, _):
     from app import FILE, config
     runner, settings = live
-    assert settings.value == config.value == FILE
-    runner.run(settings.wait_for(etcd.client.put("app/config/discount", "0.5")))
+    assert (settings.value, config.value) == ({"port": "5432"}, FILE)
+    runner.run(settings.wait_for(etcd.client.put("app/config/db/port", "1")))
 
 def test_leak(etcd):
     global leaked

@@ -14,7 +14,7 @@ from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import Lease, LeaseLost, create, kept_alive
 from pyetcd.client.v3.settings.report import Report
 from pyetcd.client.v3.tenure import first_of
-from pyetcd.client.v3.wire import decoded, encoded, header_of, put_request
+from pyetcd.client.v3.wire import KeyValue, decoded, encoded, header_of, put_request
 from pyetcd.protocol.messages.rpc import PutResponse
 
 log = logging.getLogger(__name__)
@@ -66,7 +66,9 @@ class Reporter:
             with kept_alive(lease), lease._tenure.interrupting(lease.id):
                 while True:
                     try:
-                        await self._write_and_wait(lease)
+                        revision = await self._write(lease)
+                        await first_of(self._write_changes(lease), self._watch(revision))
+                        await asyncio.sleep(_PAUSE_SECONDS)
                     except LeaseNotFound:
                         raise
                     except ClientError as error:
@@ -81,26 +83,31 @@ class Reporter:
                 cleanup.task.cancel()
             raise
 
-    async def _write_and_wait(self, lease: Lease) -> None:
+    async def _write(self, lease: Lease) -> int:
         self._changed.clear()
         request = put_request(self._key, self._value, lease)
         response = await self._gateway.call(request, PutResponse, idempotent=True)
         self._logged, self._retry_seconds = None, _FIRST_RETRY_SECONDS
-        await asyncio.sleep(_PAUSE_SECONDS)
-        if not self._changed.is_set():
-            await first_of(self._wait_for_change(), self._watch(header_of(response).revision))
+        return header_of(response).revision
 
-    async def _wait_for_change(self) -> None:
-        await self._changed.wait()
+    async def _write_changes(self, lease: Lease) -> None:
+        while True:
+            await asyncio.sleep(_PAUSE_SECONDS)
+            await self._changed.wait()
+            await self._write(lease)
 
     async def _watch(self, revision: int) -> None:
-        """Return once the key may differ from what was written, as after a revert or a restore."""
+        """Return once the key may differ from the report, as after a revert or a restore."""
+
+        def differs(kv: KeyValue) -> bool:
+            return kv.value != self._value
+
         try:
             await watch_for_deletion(
-                self._gateway, self._key, revision, is_own=True, is_lost=lambda _: True
+                self._gateway, self._key, revision, is_own=True, is_lost=differs
             )
         except PermissionDenied:  # The user may only be allowed to write the key.
-            await self._wait_for_change()
+            await asyncio.Event().wait()
 
     async def _back_off(self, error: ClientError) -> None:
         if isinstance(error, Closed):

@@ -9,13 +9,22 @@ from pydantic import BaseModel
 from pyetcd.client import Client, Lock
 
 
+class Database(BaseModel, frozen=True):
+    host: str = "localhost"
+    pool_size: int = 5
+
+
 class Config(BaseModel, frozen=True, hide_input_in_errors=True):
     greeting: str
     discount: float = 0
+    blocked_users: list[str] = []
+    database: Database = Database()
 
 
 client = Client.from_environment()
-config = client.settings("app/config/", Config.model_validate, cache_file="~/.cache/app.json")
+config = client.settings(
+    "app/config/", Config.model_validate, nested=True, report=True, cache_file="~/.cache/app.json"
+)
 running = ExitStack()
 
 
@@ -26,6 +35,6 @@ def report(leadership: Lock) -> None:
 def start() -> ExitStack:
     address = f"{socket.gethostname()}:8000"
     key = f"app/hosts/{address}/{os.getpid()}"
-    running.enter_context(client.run_every("app/reporter", 60, report))
+    running.enter_context(client.run_every("app/jobs/report", 60, report))
     running.enter_context(client.register(key, address, required=False))
     return running

@@ -1,19 +1,20 @@
-"""Tests both applications against the server from local_etcd.py."""
+"""Tests the FastAPI application and its settings file."""
 
-import django.test
-import django_app  # noqa: F401 (configures Django)
-from cluster import config
+from functools import partial
+
+from cluster import Config, client, config
 from fastapi.testclient import TestClient
 from fastapi_app import app
-from local_etcd import server
+
+from pyetcd.testing import Server
 
 
-def test_fastapi() -> None:
-    config.wait_for(server.client.put("app/config/greeting", "Hola"))
+def test_greeting_can_be_changed(etcd: Server) -> None:
+    config.wait_for(etcd.client.put("app/config/greeting", "Hola"))
     with TestClient(app) as web:
         assert web.get("/").json()["greeting"] == "Hola"
 
 
-def test_django() -> None:
-    config.wait_for(server.client.put("app/config/greeting", "Salut"))
-    assert django.test.Client().get("/").json()["greeting"] == "Salut"
+def test_settings_file_is_valid() -> None:
+    strict = partial(Config.model_validate, extra="forbid")
+    client.settings("app/config/", strict, nested=True).close()

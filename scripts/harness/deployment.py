@@ -57,9 +57,9 @@ class Deployment:
         for name in hosts:
             self._add_shared_host(name)
 
-    def add_client(self, user: str) -> Credentials:
+    def add_client(self, user: str, *flags: str) -> Credentials:
         """Issue a certificate that logs in as `user`. This does not create the user."""
-        self._init("client", user)
+        self._init("client", user, *flags)
         return Credentials(self.folder / CLIENTS / user)
 
     def add_proxy(self, name: str) -> Credentials:

@@ -31,9 +31,9 @@ pytestmark = pytest.mark.timeout(400)
 
 
 def test_page_quotes_the_recipes() -> None:
-    files = [path.read_text() for path in RECIPES.glob("*.py")]
+    files = [path.read_text() for path in RECIPES.glob("*.*")]
     quotes = [block.text for block in blocks(manual_page("web-applications.md"))]
-    assert [any(quote in file for file in files) for quote in quotes] == [True] * 6
+    assert [any(quote in file for file in files) for quote in quotes] == [True] * 8
 
 
 @pytest.mark.slow
@@ -84,14 +84,14 @@ class Application:
 
         def is_settled() -> bool:
             with suppress(Unavailable):
-                kvs = self.client.get_prefix("app/reporter/", sort_by="create_revision").kvs
+                kvs = self.client.get_prefix("app/jobs/report/", sort_by="create_revision").kvs
                 workers[:] = [int(kv.value.rpartition(b":")[2]) for kv in kvs]
                 hosts = self.client.get_prefix("app/hosts/").kvs
                 return (
                     len(set(workers) - set(gone)) == len(workers) == 3
                     and {int(kv.key.rpartition("/")[2]) for kv in hosts} == set(workers)
                     and self.turns("start")[-1:] == workers[:1]
-                    and self.client.get("app/reporter.last-run") is not None
+                    and self.client.get("app/jobs/report.last-run") is not None
                 )
             return False
 
@@ -161,7 +161,7 @@ def test_job_runs_on_one_worker_through_exits_a_reload_and_crashes(
     assert app.process.wait(SECONDS) == 0
     assert [kv.key for kv in app.client.get_prefix("").kvs] == [
         "app/config/greeting",
-        "app/reporter.last-run",
+        "app/jobs/report.last-run",
     ]
     assert not app.turns("overlap")
     assert len(app.turns("stop")) == len(app.turns("start")) - 1

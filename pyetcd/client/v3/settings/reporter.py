@@ -19,8 +19,8 @@ from pyetcd.protocol.messages.rpc import PutResponse
 
 log = logging.getLogger(__name__)
 
-# A shorter TTL costs more log entries, but `import --wait` waits this long for a killed worker.
-TTL_SECONDS: Final = 20
+# `import --wait` waits this long for a worker that has exited without closing its client.
+TTL_SECONDS: Final = 10
 # The pause after each write, so that frequent changes cause a bounded number of reports
 _PAUSE_SECONDS: Final = 0.25
 _FIRST_RETRY_SECONDS: Final = 1.0

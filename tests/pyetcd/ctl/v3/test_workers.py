@@ -1,6 +1,6 @@
 """`import --wait` and `workers` claim success only if every worker uses the stored settings.
 
-The reports here are written by hand. tests/docs/test_settings_file.py has real workers.
+The reports here are written by hand. tests/ui/test_web_recipe.py has real workers.
 """
 
 import json

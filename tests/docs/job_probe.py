@@ -7,6 +7,7 @@ import os
 from contextlib import contextmanager
 
 from pyetcd.client.v3.schedule import Schedule
+from pyetcd.client.v3.settings import reporter
 
 
 @contextmanager
@@ -24,6 +25,8 @@ def turn():
 
 
 def probe():
+    # The tests count expired leases, which must be those of the job and the registrations.
+    reporter.TTL_SECONDS = 3600
     lead = Schedule.lead
 
     async def probed(*arguments):

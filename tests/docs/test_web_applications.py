@@ -159,7 +159,8 @@ def test_job_runs_on_one_worker_through_exits_a_reload_and_crashes(
 
     app.process.terminate()
     assert app.process.wait(SECONDS) == 0
-    assert [kv.key for kv in app.client.get_prefix("").kvs] == [
+    keys = [kv.key for kv in app.client.get_prefix("").kvs]
+    assert [key for key in keys if not key.startswith("app/config.workers/")] == [
         "app/config/greeting",
         "app/jobs/report.last-run",
     ]

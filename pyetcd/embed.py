@@ -9,6 +9,8 @@ The member logs to the "pyetcd" and "raft" loggers.
 
 import asyncio
 import logging
+from contextlib import suppress
+from importlib import import_module
 from typing import Self
 
 import pyetcd.base.system.installation  # noqa: F401 (checks it)
@@ -17,6 +19,11 @@ from pyetcd.config.flags import LOG_FLAGS
 from pyetcd.member import RunningMember
 
 log = logging.getLogger(__name__)
+
+# Backups to S3 import boto3, which needs this module. Python refuses to load it once the main
+# thread has returned.
+with suppress(RuntimeError):
+    import_module("concurrent.futures.thread")
 
 
 class MemberRemoved(Exception):

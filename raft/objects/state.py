@@ -4,6 +4,7 @@ import json
 from collections import deque
 from collections.abc import Iterable, Iterator
 from copy import copy
+from hashlib import blake2b
 from itertools import islice
 from typing import Any, Final
 
@@ -101,9 +102,13 @@ class Objects:
         """
         return [[name, len(entries)] for name, entries in self.state["dict"].items()]
 
-    def _raft_digest(self) -> str:
-        """Identify the state for `Server`, which compares the results of commands separately."""
-        return json.dumps(self.state | {"answer": len(self.state["answer"])})
+    def _raft_digest(self) -> bytes:
+        """Identify the state for `Server`, which compares the results of commands separately.
+
+        Servers of different releases compare this value, so it must not change.
+        """
+        text = json.dumps(self.state | {"answer": len(self.state["answer"])})
+        return blake2b(text.encode()).digest()
 
     def capture(self) -> Iterable[bytes]:
         # Shallow copies suffice, because the values in dictionaries and queues are strings.
@@ -115,20 +120,20 @@ class Objects:
     def restore(self, chunks: Iterable[bytes]) -> None:
         self.state = {kind: {} for kind in _KINDS}
         for chunk in chunks:
-            kind, name, value = json.loads(chunk)
+            kind, name, value = _parse(chunk)
             self.state[kind][name] = tuple(value) if kind == "answer" else value
         self._tokens = deque(self.state["answer"])
 
 
-def _parse(command: bytes) -> Any:
-    """Return `json.loads(command)`, in a third of the time for the commands of `Handle`."""
+def _parse(data: bytes) -> Any:
+    """Return `json.loads(data)`, in a third of the time for short output of `json.dumps`."""
     try:
-        value, end = _DECODER.raw_decode(command.decode("ascii"))
-        if end == len(command):
+        value, end = _DECODER.raw_decode(data.decode("ascii"))
+        if end == len(data):
             return value
     except ValueError:
         pass
-    return json.loads(command)
+    return json.loads(data)
 
 
 def _encode(state: dict[str, dict[str, Any]]) -> Iterator[bytes]:

@@ -21,7 +21,7 @@ class InitialState:
         places = () if directory is None else (directory, *directory.parents)
         place = next((str(path) for path in places if path.is_dir()), None)
         self._file = file = SpooledTemporaryFile(_MAX_MEMORY_BYTES, dir=place)  # noqa: SIM115
-        weakref.finalize(self, file.close).atexit = False
+        weakref.finalize(self, file.close)
         for chunk in chunks:
             if file.tell() + len(chunk) > _MAX_MEMORY_BYTES:
                 file.rollover()

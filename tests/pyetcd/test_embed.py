@@ -255,6 +255,7 @@ async def main():
 
 def work():
     threading.main_thread().join()
+    import boto3.s3.inject  # as the first backup to S3 does
     asyncio.run(main())
     use(fixture.url)
 

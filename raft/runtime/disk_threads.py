@@ -73,14 +73,14 @@ class DiskThread:
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str, on_failure: OnFailure) -> None:
         self._loop = loop
         self._on_failure = on_failure
-        self._thread = WorkerThread(name)
+        self._worker = WorkerThread(name)
         self._has_ended = False
 
     def submit(self, job: Job, done: Job) -> None:
-        self._thread.post(partial(self._run, job, done))
+        self._worker.post(partial(self._run, job, done))
 
     def stop(self) -> None:
-        self._thread.shutdown()
+        self._worker.shutdown()
 
     def _run(self, job: Job, done: Job) -> None:
         if self._has_ended:
@@ -98,7 +98,7 @@ class DiskThread:
 
     def _end(self) -> None:
         self._has_ended = True
-        self._thread.shutdown(wait=False)
+        self._worker.shutdown(wait=False)
 
 
 class ThreadedStorage:

@@ -16,8 +16,9 @@ _ANSWER_SECONDS: Final = 60
 _DECODER: Final = json.JSONDecoder()
 # Any number below this can be encoded.
 _SMALL: Final = 2**64
-# How many results are encoded in one call
+# How many results are encoded in one call, and how many tokens are fetched for expiration
 _BATCH_ANSWERS: Final = 500
+_BATCH_TOKENS: Final = 10_000
 # Actions that release 1.1 and earlier do not support.
 NEW_ACTIONS: Final = frozenset({"compare_and_set", "setdefault", "update"})
 
@@ -33,18 +34,21 @@ class Objects:
     def __init__(self) -> None:
         # All objects by kind and name. The "answer" kind maps each recent token to (time, result).
         self.state: dict[str, dict[str, Any]] = {kind: {} for kind in _KINDS}
-        # The tokens, oldest first. Finding the first key of a dictionary gets slower with each one
-        # that is deleted.
-        self._tokens: deque[str] = deque()
+        # The next tokens to expire. They are fetched in batches, because finding a dictionary's
+        # first key gets slower with each one that is deleted.
+        self._oldest: deque[str] = deque()
 
     def apply(self, command: bytes, context: Context) -> Any:
         token, action, name, *arguments = _parse(command)
-        answers, tokens, seconds = self.state["answer"], self._tokens, context.seconds
+        answers, oldest, seconds = self.state["answer"], self._oldest, context.seconds
         if token not in answers:
             answers[token] = seconds, self._change(action, name, arguments, context)
-            tokens.append(token)
-            while answers[tokens[0]][0] < seconds - _ANSWER_SECONDS:
-                del answers[tokens.popleft()]
+            while True:
+                if not oldest:
+                    oldest.extend(islice(answers, _BATCH_TOKENS))
+                if answers[oldest[0]][0] >= seconds - _ANSWER_SECONDS:
+                    break
+                del answers[oldest.popleft()]
         return answers[token][1]
 
     def _change(self, action: str, name: str, arguments: list[Any], context: Context) -> Any:
@@ -122,7 +126,7 @@ class Objects:
         for chunk in chunks:
             kind, name, value = _parse(chunk)
             self.state[kind][name] = tuple(value) if kind == "answer" else value
-        self._tokens = deque(self.state["answer"])
+        self._oldest.clear()
 
 
 def _parse(data: bytes) -> Any:

@@ -40,6 +40,7 @@ def test_restored_results_expire_in_order() -> None:
     objects, restored = Objects(), Objects()
     for seconds in (0, 30):
         apply(objects, seconds, f"at {seconds}", "add", "c", 1)
+    apply(restored, 0, "replaced", "add", "c", 1)
     restored.restore(objects.capture())
     assert apply(restored, 61, "at 61", "add", "c", 1) == 3
     assert list(restored.state["answer"]) == ["at 30", "at 61"]

@@ -6,6 +6,8 @@ from concurrent.futures import Future
 from contextvars import copy_context
 from typing import Self, TypeVar
 
+from pyetcd.base.system.side_thread import SideThread
+
 T = TypeVar("T")
 
 
@@ -50,7 +52,7 @@ class Startable:
             await _call(enter)
         except asyncio.CancelledError:
             # The thread cannot be interrupted, and nobody else would stop what it starts.
-            _ = asyncio.get_running_loop().run_in_executor(None, close_if_started)
+            _ = _start(close_if_started)
             raise
         return self
 
@@ -64,9 +66,18 @@ async def _call(function: Callable[[], T]) -> T:
     The function runs even if the caller is cancelled.
     """
     try:
-        loop = asyncio.get_running_loop()
+        asyncio.get_running_loop()
     except RuntimeError:
         pass
     else:
-        return await asyncio.shield(loop.run_in_executor(None, copy_context().run, function))
+        return await asyncio.shield(_start(function))
     return function()
+
+
+def _start(function: Callable[[], T]) -> asyncio.Future[T]:
+    """Start a function, if possible in the loop's pool, for which `asyncio.run` waits."""
+    loop, context = asyncio.get_running_loop(), copy_context()
+    try:
+        return loop.run_in_executor(None, context.run, function)
+    except RuntimeError:  # Python disables the pool when the main thread returns.
+        return loop.run_in_executor(SideThread("test server"), context.run, function)

@@ -252,6 +252,8 @@ async def main():
         user.start()
         while user.is_alive():
             await asyncio.sleep(0.01)
+    async with Fixture():
+        pass
 
 def work():
     threading.main_thread().join()

@@ -11,7 +11,7 @@ from pyetcd.protocol.framing import frames
 from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.testing import Server
-from scripts.bench import distance, http1, http2, kubernetes, large, v2, v3
+from scripts.bench import distance, http1, http2, kubernetes, large, raft_library, v2, v3
 from scripts.bench.__main__ import QUICK
 from scripts.bench.load import Refused, run
 from scripts.bench.members import address
@@ -145,3 +145,12 @@ def test_only_a_reset_with_an_error_fails_the_benchmark():
             accepted.sendall(reset(frames.INTERNAL_ERROR))
             with pytest.raises(Refused):
                 client.read_frames()
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+@pytest.mark.parametrize("kind", ["own", "objects"])
+def test_library_benchmark_counts_the_commands_of_real_servers(kind):
+    result = raft_library.measure(kind, calls=10, seconds=2)
+    assert result.per_second > 0
+    assert result.longest_seconds > 0

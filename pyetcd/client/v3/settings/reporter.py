@@ -77,10 +77,9 @@ class Reporter:
         except asyncio.CancelledError:
             cleanups = self._gateway.background.cleanups
             cleanup = cleanups.start(lease._send_revocation, _REVOKE_SECONDS)
-            try:
-                await cleanup.wait()
-            finally:
-                cleanup.task.cancel()
+            # If this task is cancelled again, the client finishes the cleanup.
+            await cleanup.wait()
+            cleanup.task.cancel()
             raise
 
     async def _write(self, lease: Lease) -> int:

@@ -84,9 +84,31 @@ def test_report_follows_changes_rejections_and_deletions_until_it_is_closed(
         expect(root, {"revision": before + 1, "keys": 1})
         config.close()
         expect(root)
-        client.settings("app/config/", parse, report=True)
-        wait_for(lambda: root.get_prefix(REPORTS).kvs, 60, "the second report")
-    assert not root.get_prefix(REPORTS).kvs
+    for _ in range(5):
+        with Client(any_server.url) as client:
+            client.settings("app/config/", parse, report=True)
+            wait_for(lambda: root.get_prefix(REPORTS).kvs, 60, "another report")
+        assert not root.get_prefix(REPORTS).kvs
+
+
+def test_report_has_no_revision_from_before_a_restore(server):
+    root = server.client
+    for _ in range(5):
+        root.put("app/config/old", "")
+    root.delete("app/config/old")
+    with Client(server.url) as client:
+        config = client.settings("app/config/", dict, report=True)
+        root.put("app/config/old", "")
+        root.delete("app/config/old")
+        expect(root, {"revision": (before := config_revision(config)), "keys": 0})
+        server.reset()
+        config.wait_for()
+        assert config._followers.get().source.identify().revision < before
+
+
+def config_revision(config):
+    config.wait_for()
+    return config._followers.get().source.identify().revision
 
 
 def test_nothing_is_written_by_default(server):

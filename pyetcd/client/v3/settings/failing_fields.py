@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
+from traceback import walk_tb
 from typing import Any, Final
 
 from pyetcd.base.parsers.nesting import NameConflict, is_list
@@ -21,6 +22,10 @@ _MAX_NAME_LENGTH: Final = 200
 _MISSING: Final = "missing"
 _KIND: Final = re.compile(r"[\w.]{1,60}")
 _NOT_A_LIST: Final = re.compile("list|tuple|set")
+# How Python and msgspec begin a message that quotes only the program's own names
+_MISSING_ARGUMENT: Final = re.compile(
+    r"[\w.<>]+\(\) missing \d+ required |Object missing required "
+)
 # A name in quotes, or a path such as `$.db.hosts[0]`
 _QUOTED: Final = re.compile(r"""(?<=['"`])\$?([\w./\[\]-]+)(?=['"`])""")
 
@@ -50,9 +55,11 @@ class _Search:
         if isinstance(error, NameConflict):
             yield Field(error.name, "both a key and a folder")
         elif callable(errors := getattr(error, "errors", None)):
+            # pydantic's title is the name of a model, or a type such as dict[str,int].
+            is_model = getattr(error, "title", "model").isidentifier()
             for item in errors():
-                yield from self._located(item["loc"], item["type"])
-        elif isinstance(error, KeyError) and error.args and self._is_programs(error.args[0]):
+                yield from self._located(item["loc"], item["type"], is_model=is_model)
+        elif isinstance(error, KeyError) and error.args and _is_constant(error.args[0], error):
             yield Field(error.args[0], _MISSING)
         else:
             yield from self._mentioned(str(error)[:_MAX_MESSAGE_LENGTH], type(error).__name__)
@@ -61,7 +68,7 @@ class _Search:
             if cause is not None and depth:
                 yield from self.fields(cause, depth - 1)
 
-    def _located(self, location: tuple[Any, ...], kind: str) -> Iterator[Field]:
+    def _located(self, location: tuple[Any, ...], kind: str, *, is_model: bool) -> Iterator[Field]:
         """Yield the field of an error in pydantic's format, unless it concerns the whole model."""
         path: list[str] = []
         for position, part in enumerate(location, 1):
@@ -69,7 +76,7 @@ class _Search:
             if (
                 "/".join([*path, str(part)]) in self._children
                 or (position == len(location) and kind.endswith(_MISSING))
-                or (position == 1 and self._is_programs(part))
+                or (position == 1 and is_model and "extra" not in kind and str(part).isidentifier())
             ):
                 path.append(str(part))
         if name := "/".join(path):
@@ -90,15 +97,19 @@ class _Search:
             path = re.sub(r"[.\[]", "/", word.replace("]", "")).lstrip("/")
             if word in self._children or path in self._children:
                 yield Field(word if word in self._children else path, kind)
-            elif _MISSING in message.lower() and self._is_programs(word):
+            elif _MISSING_ARGUMENT.match(message):
                 yield Field(word, _MISSING)
         for key, value in self._values.items():
             if len(value) < len(message) and repr(value) in message:
                 yield Field(key, kind)
 
-    def _is_programs(self, name: object) -> bool:
-        """Return whether a name cannot be taken from a value, except as a name in JSON."""
-        if not isinstance(name, str) or not re.fullmatch(r"[\w./-]+", name):
-            return False
-        start = re.compile(rf'(?<![^\W_]){re.escape(name)}(?!"\s*:)', re.IGNORECASE)
-        return not any(map(start.search, self._values.values()))
+
+def _is_constant(name: object, error: BaseException) -> bool:
+    """Return whether a string is written in the code that has raised an error."""
+    constants = (
+        item
+        for frame, _ in walk_tb(error.__traceback__)
+        for constant in frame.f_code.co_consts
+        for item in (constant if isinstance(constant, tuple) else [constant])
+    )
+    return isinstance(name, str) and name in constants

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 import pytest
-from pydantic import BaseModel, Field, field_validator, model_validator
+from pydantic import BaseModel, Field, TypeAdapter, field_validator, model_validator
 
 from pyetcd.client.v3.settings.last_good import LastGood
 from pyetcd.client.v3.settings.snapshot import Snapshot
@@ -92,7 +92,15 @@ model = Config.model_validate
             "discount (float_parsing)",
         ),
         (lambda keys: int(keys["port"]), {"port": SECRET, "b": "1"}, "port (ValueError)"),
-        (lambda keys: keys["host"], {"other": "localhost"}, "host (missing)"),
+        (lambda keys: keys["host"], {"other": "hostile"}, "host (missing)"),
+        (lambda keys: [keys[name] for name in ("a", "b")], {"a": "1"}, "b (missing)"),
+        (lambda keys: {}[keys["a"].replace("-", "")], {"a": "hun-ter2"}, ""),
+        (
+            lambda keys: TypeAdapter(dict[str, int]).validate_json(keys["json"]),
+            {"json": f'{{"{SECRET}": "x"}}'},
+            "",
+        ),
+        (lambda keys: Config.model_validate_json(keys["json"]), {"json": f'{{"{SECRET}": 1}}'}, ""),
         (lambda keys: {}[keys["level"]], {"level": SECRET}, "level (KeyError)"),
         (lambda keys: {}[keys["level"].upper()[:6]], {"level": SECRET}, ""),
         (lambda keys: Plain(**keys), {}, "port (missing)"),

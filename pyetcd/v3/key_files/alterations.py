@@ -3,30 +3,23 @@
 Keys and values are only strings, so a few different things are stored in the same way.
 """
 
-import re
 from collections.abc import Iterator
 from typing import Final
 
 from pyetcd.base.parsers.nesting import NON_STRINGS, is_list
-from pyetcd.v3.key_files.documents import Node, excerpt
+from pyetcd.v3.key_files.documents import Node, excerpt, is_other_number
 
 _MAX_NAMED_KEYS: Final = 20
 _OTHER_NULLS: Final = ("", "~", "Null", "NULL")
-# YAML's numbers in base 8, 16, 2 and 60, and its infinities. Python misreads or rejects these.
-_OTHER_NUMBER: Final = re.compile(
-    r"[-+]?(0[0_]*+[1-7]_*+[0-7][0-7_]*|0[xob][0-9a-fA-F_]+|[1-9][0-9_]*+(:[0-5]?[0-9])+(\.[0-9_]*)?"
-    r"|\.(inf|Inf|INF|nan|NaN|NAN))"
-)
-_MAX_NUMBER_LENGTH: Final = 100
 
 # What the application gets, and how to avoid that
-_SLASH: Final = "split a name at its slashes, so rename it or make it a value"
-_NO_NAME: Final = "may lose an empty name, so rename it"
-_NUMBERED: Final = "get a list if the names are 0, 1, 2 and so on, so rename them"
-_STRING: Final = 'get the strings "null", "[]" and "{}" as None, [] and {}'
-_NULL: Final = "get an empty or ~ value as a string, so write null, or quote it"
-_NUMBER: Final = "get a number such as 0644 or 0x1F as written, so use decimal, or quote it"
-_BINARY: Final = "get a binary value, or a mapping with text or base64, as one string"
+_SLASH: Final = "reads a slash in a name as a folder; if you mean one name, avoid the slash"
+_NO_NAME: Final = "may lose an empty name; choose another name"
+_NUMBERED: Final = "reads the names 0, 1, 2 and so on as a list; for a dictionary, use other names"
+_STRING: Final = 'reads the strings "null", "[]" and "{}" as None, [] and {}'
+_NULL: Final = "reads ~ or a missing value as a string; use null for None, or quotes for a string"
+_NUMBER: Final = "misreads numbers such as 0644 or 0x1F; use decimal, or quotes for a string"
+_BINARY: Final = "reads a binary value, or a mapping with text or base64, as one string"
 
 
 class Alterations:
@@ -50,7 +43,7 @@ class Alterations:
             self._add(_STRING, key)
         elif isinstance(content, str) and node.is_plain and content in _OTHER_NULLS:
             self._add(_NULL, key)
-        elif isinstance(content, str) and node.is_plain and _is_other_number(content):
+        elif isinstance(content, str) and node.is_plain and is_other_number(content):
             self._add(_NUMBER, key)
 
     def add_record(self, key: bytes) -> None:
@@ -62,12 +55,8 @@ class Alterations:
             names = [excerpt(key.decode(errors="backslashreplace")) for key in keys]
             if len(names) > _MAX_NAMED_KEYS:
                 names[_MAX_NAMED_KEYS:] = ["..."]
-            yield f"{', '.join(names)}: applications with nested settings {problem}"
+            yield f"{', '.join(names)}: settings(nested=True) {problem}"
 
     def _add(self, problem: str, key: bytes) -> None:
         if len(keys := self._keys.setdefault(problem, [])) <= _MAX_NAMED_KEYS:
             keys.append(key)
-
-
-def _is_other_number(text: str) -> bool:
-    return len(text) <= _MAX_NUMBER_LENGTH and _OTHER_NUMBER.fullmatch(text) is not None

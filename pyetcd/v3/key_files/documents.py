@@ -25,6 +25,11 @@ _JSON_SCALARS: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_co
 # the value (title: Issue #42).
 LOST_VALUE: Final = re.compile(r"[ \t]+(#+[^\s#]\S{,200})")
 LOST_END: Final = re.compile(r"[ \t]+(#(?:[0-9]+|[0-9a-fA-F]{3}|[0-9a-fA-F]{6,8}))\b")
+# YAML's numbers in base 8, 16, 2 and 60, and its infinities. Python misreads or rejects these.
+_OTHER_NUMBER: Final = re.compile(
+    r"[-+]?(0[0_]*+[1-7]_*+[0-7][0-7_]*|0[xob][0-9a-fA-F_]+|[1-9][0-9_]*+(:[0-5]?[0-9])+(\.[0-9_]*)?"
+    r"|\.(inf|Inf|INF|nan|NaN|NAN))"
+)
 # A line of the formats that are only recognized by their file names, and the hint for it
 ASSIGNMENT: Final = r"(export )?[\w.-]+ *=|\[\[?[A-Za-z_][\w.-]*\]"
 OTHER_FORMAT: Final = "looks like TOML or .env, which needs that file extension or --format"
@@ -142,6 +147,11 @@ def likely_cause(text: str, line: int, mistakes: dict[str, str] = _MISTAKES) -> 
     return ""
 
 
+def is_other_number(text: str) -> bool:
+    """Return whether YAML reads a plain scalar as a number that is not written in decimal."""
+    return len(text) <= 100 and _OTHER_NUMBER.fullmatch(text) is not None
+
+
 def check_depth(depth: int, line: int) -> None:
     if depth > MAX_DEPTH:
         raise InvalidFile(f"the file is nested more than {MAX_DEPTH} levels deep", line)
@@ -225,6 +235,9 @@ class _Yaml:
             if plain.startswith("\N{NO-BREAK SPACE}"):
                 # No-break spaces, common in text from the web, would become part of the name.
                 raise InvalidFile("the line is indented with no-break spaces", name.line)
+            if is_other_number(plain):
+                cause = f"the name {excerpt(plain)} is stored as written, although YAML reads it as"
+                self._warn(f"line {name.line}: {cause} a number; quote it if it is text")
             if plain == "<<" and isinstance(value.content, dict | list):
                 merged += value.content if isinstance(value.content, list) else [value]
                 yield len(value.content) * 8

@@ -203,7 +203,7 @@ def test_import_warns_about_a_field_that_does_not_become_a_key(etcd, ctl, tmp_pa
     (tmp_path / "file").write_text("logo: {base64: aGk=}\nbanner:\n  text: Sale\n")
     code, output = ctl("import", str(tmp_path / "file"), "--prefix", "app/")
     assert (code, output.count("Warning")) == (0, 2)
-    assert '"logo": applications with nested settings get a binary value' in output
+    assert '"logo": settings(nested=True) reads a binary value' in output
     assert 'line 2: "text" is taken as the value of "banner"' in output
     assert values(etcd.client) == {"app/banner": b"Sale", "app/logo": b"hi"}
 

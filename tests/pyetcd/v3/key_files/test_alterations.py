@@ -117,18 +117,19 @@ def test_model_gets_what_the_file_says_or_import_names_the_key(file_format, data
 @pytest.mark.parametrize(
     ("file_format", "text", "key", "advice"),
     [
-        ("toml", '[routes]\n"/api/v1" = "a"', "routes//api/v1", "slashes"),
-        ("toml", '"text/html" = 1', "text/html", "slashes"),
+        ("toml", '[routes]\n"/api/v1" = "a"', "routes//api/v1", "slash"),
+        ("toml", '"text/html" = 1', "text/html", "slash"),
         ("toml", 'a = {"" = 1}', "a/", "empty name"),
         ("toml", "[[a]]\n[a.ports]\n1 = 80\n0 = 81", "a/0/ports", "a list"),
         ("toml", 'log = "null"', "log", "as None"),
         ("env", "HOSTS=[]", "HOSTS", "as None"),
         ("json", '{"a": ["{}"]}', "a/0", "as None"),
         ("json", '{"logo": {"base64": "aGk="}}', "logo", "one string"),
+        ("yaml", "a: {010: x}", "010", "stored as written"),
         ("yaml", "a: !!str null", "a", "as None"),
         ("yaml", "a: &x 'null'\nb: {c: *x}", "b/c", "as None"),
         ("yaml", "a: {b: !!binary gAA=}", "a/b", "one string"),
-        *[("yaml", f"a: {null}", "a", "write null") for null in ("", "~", "Null", "!!null ''")],
+        *[("yaml", f"a: {null}", "a", "use null") for null in ("", "~", "Null", "!!null ''")],
         *[
             ("yaml", f"a: {number}", "a", "use decimal")
             for number in ("0644", "-010", "0x1F", "0b11", "1:30", ".inf", "-.Inf", ".NAN")

@@ -172,7 +172,7 @@ def test_comment_that_looks_like_a_value_is_reported(monkeypatch, loader, conten
     monkeypatch.setattr(documents, "_LOADER", loader)
     reader = KeyFileReader(content.encode())
     reader.read()
-    found = [text for text in reader.warnings if "nested settings" not in text]
+    found = [text for text in reader.warnings if "nested=True" not in text]
     assert [warning in text for text in found] == [True] * bool(warning)
 
 

@@ -23,7 +23,7 @@ from pyetcd.ctl.v3.output import counted, quoted, text
 from pyetcd.ctl.v3.stale_keys import StaleKeys, find_stale
 from pyetcd.ctl.v3.transactions import MAX_BYTES, MAX_NESTED, parts, read_each
 from pyetcd.ctl.v3.undo import reimport_command
-from pyetcd.ctl.v3.worker_states import check_folder, read_states, wait_for_workers
+from pyetcd.ctl.v3.worker_states import State, States, check_folder, read_states, wait_for_workers
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.v3.key_files.documents import InvalidFile
@@ -112,8 +112,14 @@ def import_(
     named = {kv.key for kv in reader.kvs}
 
     async def action(cluster: ClusterClient) -> None:
-        if wait:
-            await read_states(cluster, folder)  # Without the permission, fail before any write.
+        # Without the permission for the reports, this fails before any write.
+        before = await read_states(cluster, folder) if wait else None
+
+        def other_undo(revisions: list[int]) -> str:
+            if before is None:
+                return ""
+            return reimport_command(text(folder), revisions, settings, was_empty=not before.keys)
+
         current = await read_each(cluster, [kv.key for kv in wanted])
         changed = _differing(wanted, current)
         if reader.lacks_values:
@@ -134,7 +140,7 @@ def import_(
         elif plan:
             common = common_folder([planned.key for planned in plan])
             where = f"into {quoted(common) if common else 'the top level'}"
-            applied = await apply(cluster, batches, "imported", where)
+            applied = await apply(cluster, batches, "imported", where, other_undo)
         if same := len(wanted) - len(changed):
             click.echo(f"{counted(same)} had the same value")
         if left := [kv.key for kv in reader.kvs if kv.lease]:
@@ -143,9 +149,9 @@ def import_(
             click.echo(f"left out {counted(len(left))} with a lease: {names}{more}", err=True)
         if exit_code and plan:
             raise Failed(Exit.ERROR)
-        if wait:
+        if before is not None:
             seconds = _WAIT_SECONDS if wait_timeout is None else wait_timeout
-            await _confirm(cluster, folder, wanted, applied, seconds)
+            await _confirm(cluster, before, wanted, applied, seconds)
 
     with_cluster(settings, action, limited=False)
 
@@ -156,7 +162,7 @@ def _differing(wanted: list[KeyValue], stored: dict[bytes, KeyValue]) -> list[Ke
 
 async def _confirm(
     cluster: ClusterClient,
-    folder: bytes,
+    before: States,
     wanted: list[KeyValue],
     applied: Applied | None,
     timeout_seconds: float,
@@ -164,17 +170,18 @@ async def _confirm(
     """Print that all workers use the imported keys, or else raise Failed."""
     hint = "this import has changed nothing"
     if applied is not None:
-        before = applied.revisions[0] - 1
-        undo = applied.undo or reimport_command(text(folder), before, cluster.settings)
-        hint = f"the import has taken effect; to undo it: {undo}"
+        hint = f"the import has taken effect; to undo it: {applied.undo}"
     try:
         since = applied.revisions[-1] if applied else 0
-        states = await wait_for_workers(cluster, folder, since, timeout_seconds)
+        states = await wait_for_workers(cluster, before.folder, since, timeout_seconds)
         lost = _differing(wanted, await read_each(cluster, [kv.key for kv in wanted]))
     except (ClientError, TimeoutError) as error:
         raise failure(f"cannot read the workers' reports: {describe(error)}", hint=hint) from error
     if lost:
-        raise failure(f"another client has changed {quoted(lost[0].key)} since the import")
+        problem = f"another client has changed {quoted(lost[0].key)} since the import"
+        raise failure(problem, hint=hint)
+    if applied and before.count(State.REJECTED) and states.count(State.REJECTED):
+        hint = f"workers had rejected the settings before, so an undo alone will not help\n{hint}"
     if not states.is_complete:
         raise failure("\n".join(states.lines()), hint=hint)
     click.echo(states.lines()[0])

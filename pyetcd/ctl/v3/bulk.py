@@ -89,11 +89,18 @@ def preview(settings: Settings, plan: Iterable[Planned], *, with_diff: bool) -> 
     click.echo("dry run: nothing was changed", err=True)
 
 
-async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, where: str) -> Applied:
+async def apply(
+    cluster: ClusterClient,
+    batches: Sequence[Batch],
+    verb: str,
+    where: str,
+    other_undo: Callable[[list[int]], str] = lambda _: "",
+) -> Applied:
     """Write the batches in order. Raises Failed or ClientError if a batch fails.
 
     Progress goes to stdout. A summary and an undo command go to stderr, even after a failure.
     Signals take effect only between batches, so that the undo command covers everything written.
+    If the server lacks `revert`, `other_undo` provides that command, given the revisions.
     """
     await _validate(cluster, batches)
     scopes = await _undo_scopes(cluster, batches)
@@ -101,7 +108,9 @@ async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, whe
         total = counted(sum(len(batch.puts) for batch in batches))
         click.echo(f"writing {total} in {len(batches)} transactions", err=True)
     with deferred_signals() as check_signals:
-        return await _write(cluster, batches, scopes, check_signals, verb=verb, where=where)
+        return await _write(
+            cluster, batches, scopes, check_signals, other_undo, verb=verb, where=where
+        )
 
 
 async def _write(
@@ -109,12 +118,13 @@ async def _write(
     batches: Sequence[Batch],
     scopes: list[_Scope],
     check_signals: Callable[[], None],
+    other_undo: Callable[[list[int]], str],
     *,
     verb: str,
     where: str,
 ) -> Applied:
     revisions: list[int] = []
-    done, has_undo = 0, True
+    done, has_undo, undo = 0, True, ""
     try:
         for batch in batches:
             check_signals()
@@ -144,9 +154,10 @@ async def _write(
             total = sum(len(planned.puts) for planned in batches)
             count = counted(total) if done == total else f"only {done} of {counted(total)}"
             click.echo(f"in total, {verb} {count} {where}", err=True)
-            undo = f"to undo this: {_undo(cluster.settings, scopes, revisions)}"
-            click.echo(undo if has_undo else "no undo: that requires pyetcd 1.2", err=True)
-    return Applied(revisions, _undo(cluster.settings, scopes, revisions) if has_undo else "")
+            undo = _undo(cluster.settings, scopes, revisions) if has_undo else other_undo(revisions)
+            advice = f"to undo this: {undo}" if undo else "no undo: that requires pyetcd 1.2"
+            click.echo(advice, err=True)
+    return Applied(revisions, undo)
 
 
 def _may_be_applied(error: BaseException) -> bool:

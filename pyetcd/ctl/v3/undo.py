@@ -39,12 +39,16 @@ def undo_command(
     return key_command(command, name, " ".join(flags))
 
 
-def reimport_command(folder: str, revision: int, settings: Settings) -> str:
-    """Return a shell pipeline that restores a folder's keys, for servers without `revert`."""
+def reimport_command(
+    folder: str, revisions: list[int], settings: Settings, *, was_empty: bool
+) -> str:
+    """Return a command that restores a folder as it was before `revisions`, without `revert`."""
     program, settings = _program(settings)
     program, name = " ".join([program, *_connection(settings)]), quote(folder)
+    if was_empty:
+        return f"{program} del --prefix -- {name}"
     return (
-        f"{program} get --prefix --rev={revision} -w json -- {name}"
+        f"{program} get --prefix --rev={min(revisions) - 1} -w json -- {name}"
         f" | {program} import - --strip-prefix={name} --prefix={name} --prune"
     )
 

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final, NamedTuple
 
@@ -44,7 +44,10 @@ class States:
 
     folder: bytes
     revision: int
+    keys: int
     workers: list[Worker]
+    # How many others were behind, and have stopped reporting during a wait
+    vanished: int = 0
 
     def count(self, state: State) -> int:
         return sum(worker.state is state for worker in self.workers)
@@ -62,7 +65,9 @@ class States:
                 f" {quoted(_reports_folder(self.folder))}",
             ]
         using, total = self.count(State.CURRENT), len(self.workers)
-        return [f"{using} of {total} workers use revision {self.revision}", *self._problems()]
+        others = f"; {self.vanished} more stopped reporting" * bool(self.vanished)
+        summary = f"{using} of {total} workers use revision {self.revision}{others}"
+        return [summary, *self._problems()]
 
     def _problems(self) -> Iterator[str]:
         groups: dict[str, list[Worker]] = {}
@@ -119,7 +124,7 @@ async def read_states(cluster: ClusterClient, folder: bytes, since: int = 0) -> 
         else:
             state, reason = State.BEHIND, None
         workers.append(Worker(kv.key, name, state, report.used.revision, reason))
-    return States(folder, revision, workers)
+    return States(folder, revision, stored.keys, workers)
 
 
 async def wait_for_workers(
@@ -146,15 +151,17 @@ async def wait_for_workers(
             is_settled = states.workers and not states.count(State.BEHIND)
             now = time.monotonic()
             if is_settled or now >= deadline or (has_failed and now >= grace_ends_at):
-                _warn_of_missing(behind, states)
-                return states
+                return _with_vanished(states, behind)
         await cluster.sleep(_POLL_SECONDS)
 
 
-def _warn_of_missing(behind: dict[bytes, str], states: States) -> None:
-    for key in sorted(behind.keys() - {worker.key for worker in states.workers}):
-        problem = "has stopped reporting, so it has exited or cannot reach the cluster"
+def _with_vanished(states: States, behind: dict[bytes, str]) -> States:
+    """Name the workers whose reports are gone. That is no failure, as any deployment causes it."""
+    vanished = sorted(behind.keys() - {worker.key for worker in states.workers})
+    for key in vanished:
+        problem = "has stopped reporting, so it has exited, hangs or cannot reach the cluster"
         click.echo(f"Warning: {_shown(behind[key])} {problem}", err=True)
+    return replace(states, vanished=len(vanished))
 
 
 def _reports_folder(folder: bytes) -> bytes:
@@ -169,5 +176,5 @@ def _shown(reported: str) -> str:
 def _problem(worker: Worker) -> str:
     if worker.reason is None:
         is_behind = worker.state is State.BEHIND
-        return "did not confirm it yet" if is_behind else "sent an unreadable report"
+        return "gave no confirmation" if is_behind else "sent an unreadable report"
     return f"rejected it: {_shown(worker.reason.list_fields() or worker.reason.error)}"

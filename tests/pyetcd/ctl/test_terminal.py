@@ -93,6 +93,9 @@ def test_lock_does_not_explain_how_to_find_an_owner_that_it_names(etcd):
     assert output == "Error: did not get the lock job within 0 s\nlast known owner: 'me'\n"
 
 
+CLIENT_FILES = {"cacert": "ca.pem", "cert": "client.pem", "key": "client-key.pem"}
+
+
 def test_undo_command_names_the_client_folder_instead_of_its_files(tmp_path):
     if reason := hosts.why_not():
         pytest.skip(reason)
@@ -118,3 +121,6 @@ def test_undo_command_names_the_client_folder_instead_of_its_files(tmp_path):
         assert short.startswith(f"PYETCDCTL_DIR={folder} pyetcdctl revert a --to ")
         assert "--cert" not in short
         assert f"--cert={folder}/client.pem" in undo_of(in_pipe)
+        one = f"--endpoints={cluster.endpoints[0]}"
+        files = [f"--{flag}={folder}/{file}" for flag, file in CLIENT_FILES.items()]
+        assert one in undo_of(on_terminal, one, *files)

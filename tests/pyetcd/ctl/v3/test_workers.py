@@ -5,6 +5,8 @@ The reports here are written by hand. tests/ui/test_web_recipe.py has real worke
 
 import json
 import shlex
+import subprocess
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -14,6 +16,8 @@ from pyetcd.client.v3.settings.report import Field, Reason, Report, Version
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3 import worker_states
 from pyetcd.ctl.v3.connection import ClusterClient
+from pyetcd.testing import Server
+from tests.pyetcd.client.v3.servers import command_of
 
 REASON = Reason("ValidationError", (Field("rate", "float_parsing"), Field("db/host", "missing")))
 
@@ -87,11 +91,11 @@ def test_rejection_names_workers_and_fields_and_its_undo_works(etcd, ctl, report
         f"1 of 3 workers use revision {written(etcd)}\n"
         "1 worker rejected it: rate (float_parsing), db/host (missing)\n"
         f"  a:1 still uses revision {old}\n"
-        "1 worker did not confirm it yet\n"
+        "1 worker gave no confirmation\n"
         f"  c:3 still uses revision {old}\n"
     )
     assert (status, load.waited_seconds) == (1, 2)
-    assert f"Error: {state}" in err
+    assert f"Error: {state}the import has taken effect" in err
     assert ctl("workers", "app") == (1, state, "")
     workers = json.loads(ctl("workers", "app/", "-w", "json")[1])["workers"]
     assert [worker["state"] for worker in workers] == ["rejected", "current", "behind"]
@@ -101,6 +105,33 @@ def test_rejection_names_workers_and_fields_and_its_undo_works(etcd, ctl, report
     assert (status, again.splitlines()[-1]) == (1, "this import has changed nothing")
     assert run(shlex.split(err.splitlines()[-1].partition("to undo it: ")[2])[1:]) == 0
     assert etcd.client.get("app/rate").value == b"1"
+
+
+def test_import_says_if_the_rejection_is_older(etcd, report, load):
+    report("a:1", 1, rejected=etcd.client.put("app/rate", "ten"))
+    _, _, err = load("eleven", lambda: report("a:1", 1, rejected=written(etcd)))
+    assert "an undo alone will not help" in err
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("earlier", [{}, {"app/rate": b"1", "app/binary": b"\xff"}])
+def test_undo_works_on_etcd_after_several_transactions(earlier, tmp_path, monkeypatch, capfd):
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 1)
+    (file := tmp_path / "app.toml").write_text("rate = 2\nnew = 3")
+    with Server(command=command_of("etcd")) as server:
+        for key, value in earlier.items():
+            server.client.put(key, value)
+        flags = ["--prefix=app/", "--wait", "--wait-timeout=1ms", f"--endpoints={server.url}"]
+        assert run(["import", str(file), *flags]) == 1
+        output = capfd.readouterr().err
+        assert "no undo" not in output
+        program = f'pyetcdctl() {{ {sys.executable} -m pyetcd.ctl "$@"; }}'
+        subprocess.run(["sh", "-c", f"{program}; {output.split('to undo it: ')[1]}"], check=True)
+        assert stored(server) == earlier
+
+
+def stored(server) -> dict[str, bytes]:
+    return {kv.key: kv.value for kv in server.client.get_prefix("").kvs}
 
 
 def test_without_reports_nothing_is_claimed(etcd, ctl, load):
@@ -116,7 +147,7 @@ def test_silent_worker_fails_the_import_at_the_timeout(etcd, report, load, flags
     report("a:1", etcd.client.put("app/rate", "1"))
     status, _, err = load("2", flags=flags)
     assert (status, load.waited_seconds) == (1, seconds)
-    assert "1 worker did not confirm it yet\n  a:1 " in err
+    assert "1 worker gave no confirmation\n  a:1 " in err
 
 
 def test_worker_that_disappears_is_named(etcd, report, load):
@@ -126,7 +157,8 @@ def test_worker_that_disappears_is_named(etcd, report, load):
         lambda: etcd.client.delete_prefix("app.workers/a"),
     ]
     status, out, err = load("2", *steps)
-    assert (status, "1 of 1 workers" in out) == (0, True)
+    assert status == 0
+    assert out.endswith(f"1 of 1 workers use revision {written(etcd)}; 1 more stopped reporting\n")
     assert "Warning: a:1 has stopped reporting" in err
 
 

@@ -95,6 +95,8 @@ class Application:
         for file in self._cache_folder.iterdir():
             with suppress(OSError):
                 file.unlink()
+        for settings in self._open_settings():
+            settings._good.forget_offer()  # The previous test may have changed the parsed object.
         # The application would warn that its settings have disappeared.
         logger = logging.getLogger("pyetcd.client")
         level = logger.level

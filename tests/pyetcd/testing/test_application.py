@@ -33,6 +33,7 @@ class TestIsolation:
 
     def test_without_fixture(self, end):
         assert config.value == FILE
+        config.value["greeting"] = "changed in place"
 """
 
 
@@ -65,6 +66,26 @@ def test_each_test_starts_from_the_file_beside_a_running_job_and_registration(pr
     ends = ["0", "etcd.kill()", "etcd.pause()", "etcd.enable_auth('a')", "etcd.advance(100)"]
     ends += ["etcd.client.delete_prefix('')"]
     run(project, ISOLATED.replace("ENDS", repr(ends))).assert_outcomes(passed=12)
+
+
+@pytest.mark.slow
+def test_cache_of_one_test_does_not_reach_the_next(project):
+    tests = """
+import pytest
+from pyetcd.client import InvalidSettings
+
+def start(etcd):
+    return etcd.client.settings("other/", lambda keys: keys["a"], cache_file="other.json")
+
+def test_first(etcd):
+    etcd.client.put("other/a", "1")
+    start(etcd).close()
+
+def test_second(etcd):
+    with pytest.raises(InvalidSettings):
+        start(etcd)
+"""
+    run(project, tests).assert_outcomes(passed=2)
 
 
 @pytest.mark.slow

@@ -73,6 +73,10 @@ class LastGood(Generic[Parsed]):
             self.snapshot, self.stale_since = snapshot, None
             self.save()
 
+    def forget_offer(self) -> None:
+        """Parse the next keys even if they are unchanged. Any thread can call this."""
+        self._offered = None
+
     def save(self) -> None:
         if self.cache is not None and self.snapshot is not None:
             self.cache.save(self.snapshot)

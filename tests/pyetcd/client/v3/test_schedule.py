@@ -10,8 +10,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.client import AsyncClient, Client, Unavailable
+from pyetcd.client import AsyncClient, Client, Delete, Unavailable
 from pyetcd.client.v3 import schedule
+from pyetcd.client.v3.wire import Txn
 from pyetcd.testing import Server
 from scripts.harness.processes import wait_for
 from tests.locks.sites import NAME
@@ -165,6 +166,21 @@ def test_worker_that_stops_during_its_claim_leaves_the_run_to_the_next(site, wor
     workers.stop(first)
     site.run(1)
     assert len(workers.starts) == 1
+
+
+def test_leader_that_has_not_noticed_its_loss_cannot_claim_a_run(site, workers, monkeypatch):
+    execute, results = schedule.execute, []
+
+    async def after_a_loss(gateway, txn):
+        monkeypatch.setattr(schedule, "execute", execute)
+        await execute(gateway, Txn([], [Delete(f"{NAME}/", prefix=True)]))
+        results.append(await execute(gateway, txn))
+        return results[0]
+
+    monkeypatch.setattr(schedule, "execute", after_a_loss)
+    workers.add(1000)
+    assert site.within(1, lambda: results)
+    assert not results[0].succeeded
 
 
 def test_restarted_lease_delays_the_job_by_at_most_one_checkpoint(site, workers, monkeypatch):

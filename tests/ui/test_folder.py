@@ -75,7 +75,7 @@ def test_revert_starts_from_a_recent_change(etcd, page):
     delete(etcd, "app/old")
     expect_texts(page, ".recent .changed", ["old deletedx", *earlier])
     page.get_by_role("button", name="Revert to before").nth(1).click()
-    expect_texts(page, ".reverting .previews", ["x", "10→0"])
+    expect_texts(page, ".reverting .previews", ["x", "0→10"])
     assert get(etcd, "app/price") == "0"
     page.get_by_role("button", name="Restore 2 keys").click()
     expect_texts(page, VALUES, ["x", "10"])
@@ -123,4 +123,4 @@ def test_folder_on_a_member_without_previews_has_names_and_can_be_reverted(etcd,
     page.get_by_text("This member runs an earlier release").wait_for()
     expect_texts(page, NAMES, ["price"])
     page.get_by_role("button", name="Revert to before").first.click()
-    expect_texts(page, ".reverting .previews", ["10→0"])
+    expect_texts(page, ".reverting .previews", ["0→10"])

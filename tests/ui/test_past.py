@@ -34,7 +34,7 @@ def test_folder_can_be_reverted_to_a_time_and_the_revert_undone(etcd, page):
     assert page.locator(".versions summary", has_text=TIME).count() == 3
     page.get_by_text("/shop/price").click()
     page.locator(".added").wait_for()
-    assert page.locator(".removed, .added").all_inner_texts() == ["- 10", "+ 0"]
+    assert page.locator(".removed, .added").all_inner_texts() == ["- 0", "+ 10"]
     page.get_by_role("button", name="Restore 2 keys, delete 1").click()
     page.get_by_text("2 keys restored, 1 key deleted.").wait_for()
     assert [get(etcd, f"/shop/{key}") for key in ("price", "old", "new")] == ["10", "x", None]

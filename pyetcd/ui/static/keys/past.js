@@ -48,7 +48,7 @@ export async function planRevert({ folder, revision, bulk, signal }) {
   const { put = 0, deleted = 0, keys: outcomes } = await ask("revert", { ...request, dry_run: true });
   const label = labelOf(Number(put), Number(deleted));
   return {
-    summary: `${keys(Number(count))} changed since revision ${revision}. A revert undoes these changes.`,
+    summary: `${keys(Number(count))} changed since revision ${revision}. A revert replaces the current values with the earlier ones.`,
     changes: differences.map(describeDifference),
     count: Number(count),
     leftOut: outcomes,
@@ -66,5 +66,6 @@ function describeDifference({ before, after, change = {} }) {
   const about = [kind, originOf(change)].filter(Boolean).join(" · ");
   // The API omits empty values.
   const valueOf = (kv) => kv && (kv.value ?? "");
-  return { key: atob((before ?? after).key), about, before: valueOf(before), after: valueOf(after) };
+  // Like every preview, this shows what the button will do, which is the opposite of the change.
+  return { key: atob((before ?? after).key), about, before: valueOf(after), after: valueOf(before) };
 }

@@ -5,7 +5,6 @@ import ssl
 import threading
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import Final
 
 from pyetcd.base.certificates.advice import HOW_TO_RENEW_CLIENTS
 from pyetcd.base.certificates.clients import RenewingContext
@@ -14,8 +13,6 @@ from pyetcd.base.certificates.pem import read_certificates
 
 log = logging.getLogger(__name__)
 
-# Tools that issue short-lived certificates renew them while more of their lifetime is left.
-_LAST_SHARE: Final = 0.1
 # Acquired by the thread that warns, and never released
 _warned = threading.Lock()
 
@@ -46,5 +43,4 @@ def _warning(certificate: bytes, name: str) -> str:
         start, end = validity_of(certificate)
     except ValueError:
         return ""  # Only OpenSSL decides whether a certificate is usable.
-    now = datetime.now(UTC)
-    return Expiry(end, name).warning(now) if end - now < _LAST_SHARE * (end - start) else ""
+    return Expiry(end, name).late_warning(start, datetime.now(UTC))

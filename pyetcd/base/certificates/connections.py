@@ -10,10 +10,12 @@ import logging
 import ssl
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
+from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from pyetcd.base.certificates.checks import Certificate, Chain, Checks, common_name_in
+from pyetcd.base.certificates.expiring_clients import ExpiringClients
 from pyetcd.base.certificates.weakness import Weakness, weakness_in
 from pyetcd.base.system import real_time as time
 from pyetcd.moved import logger_name
@@ -56,6 +58,10 @@ class Connections:
         self.weak_members: set[bytes] = set()
         # Called at the end of a handshake, before the connection can carry a request
         self.on_client: Callable[[Client], None] = lambda _: None
+        self._expiring = ExpiringClients()
+
+    def check_expiry(self, client: Client) -> None:
+        self._expiring.check(client.certificate, client.address, datetime.now(UTC))
 
     def recheck(self) -> None:
         """Start closing the connections that `checks` rejects."""
@@ -183,7 +189,10 @@ class _Connection(TrackedTls):
                 context.log_refusal(failure, self.remote)
                 raise failure
             if self.server_side and self.chain is not None:
-                context.connections.on_client(Client(certificate, self.chain, self.remote))
+                client = Client(certificate, self.chain, self.remote)
+                context.connections.on_client(client)
+                if context.port == "client":
+                    context.connections.check_expiry(client)
 
     def on_open(self, transport: asyncio.Transport) -> None:
         context = self.context

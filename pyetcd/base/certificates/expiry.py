@@ -8,6 +8,8 @@ from pyetcd.base.certificates.pem import read_certificates
 
 # How far ahead of a certificate's expiry to start logging warnings
 WARNING: Final = timedelta(days=30)
+# Tools that issue short-lived certificates renew them while more of their lifetime is left.
+_LAST_SHARE: Final = 0.1
 # The DER tags of a certificate's optional version, and of a time with a two-digit year
 _VERSION: Final = 0xA0
 _SHORT_TIME: Final = 0x17
@@ -30,6 +32,10 @@ class Expiry(NamedTuple):
             return ""
         days = "1 day" if remaining.days == 1 else f"{remaining.days} days"
         return f"{self.which} expires in {days if remaining.days else 'less than a day'}, at {date}"
+
+    def late_warning(self, start: datetime, now: datetime) -> str:
+        """Like `warning`, but only near the end of a lifetime that began at `start`."""
+        return self.warning(now) if self.at - now < _LAST_SHARE * (self.at - start) else ""
 
 
 def read_expiry(path: str) -> Expiry:

@@ -316,6 +316,11 @@ class Certificates:
         if loop.time() - self._reminded_at >= REMIND_SECONDS:
             self._reminded_at = loop.time()
             self._remind()
+            if self.port == "client":
+                # A connection can last for months without another handshake.
+                for client in self.connections.clients():
+                    self.connections.check_expiry(client)
+                    await asyncio.sleep(0)
 
 
 def _warn_of_weakness(

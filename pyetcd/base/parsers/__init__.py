@@ -1,1 +1,1 @@
-"""Parsers for user input: URLs, sizes, durations, points in time and backup locations."""
+"""Parsers for URLs, sizes, durations, points in time, backup locations and untrusted text."""

@@ -7,7 +7,8 @@ Members and proxies render metrics with `prometheus.py` and `exposition.py`. `al
 `dashboard.py` provide alerts and a Grafana dashboard. `activity.py` has the web UI's API counters.
 
 `cluster_health.py` serves `/health/cluster` by collecting each member's report (`report.py`), which
-`links.py`, `quorum.py` and `verdict.py` evaluate. `tolerance.py` computes the failure tolerance,
+`links.py`, `quorum.py` and `verdict.py` evaluate, with the checks in `issues`. `failures.py`
+records why a member has sent no report. `tolerance.py` computes the failure tolerance,
 and `full_disks.py` tells whether full disks have stopped writes. `shared_rounds.py` limits their
 requests to other members. `disk_probes.py` tests idle disks, and `cpu_meter.py` detects a shortage
 of CPU. `rollback.py` reports whether the cluster can roll back, and `restart.py` whether the member

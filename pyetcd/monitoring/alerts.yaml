@@ -109,6 +109,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} reaches member {{ $labels.Remote }} only through another member; pyetcdctl health names it"
+      - alert: MemberDisconnected
+        expr: etcd_network_active_peers == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has no connection to member {{ $labels.Remote }}; pyetcdctl health names the cause"
       - alert: DiskStalled
         expr: pyetcd_server_disk_stalled == 1
         for: 1m
@@ -133,11 +139,29 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot ship changes to its backup location; its log gives the reason"
       - alert: BackupSpaceLow
-        expr: pyetcd_backup_shortened_to_timestamp_seconds > 0 or pyetcd_backup_space_low > 0
+        expr: pyetcd_backup_shortened_to_timestamp_seconds > 0 or pyetcd_backup_space_low > 0 or pyetcd_backup_paused > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is running out of disk space for its backups; pyetcdctl health shows whether it deletes them early"
+      - alert: BackupDeletionFailing
+        expr: pyetcd_backup_deletion_failing > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot delete its expired backups; its log gives the reason"
+      - alert: RestoreAmbiguous
+        expr: pyetcd_backup_restore_ambiguous > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "the backup location of {{ $labels.instance }} also holds backups of another cluster, so a restore would not choose this one"
+      - alert: LogFailing
+        expr: pyetcd_log_output_failing > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its log"
       - alert: AuditLogFailing
         expr: pyetcd_audit_output_failing > 0
         for: 1m
@@ -166,6 +190,39 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}; replace the file"
+      - alert: CertificateReloadFailing
+        expr: pyetcd_certificate_reload_failing > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload its certificates or CRLs; its log gives the reason"
+      - alert: CrlUnusable
+        expr: pyetcd_crl_file_unusable > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the {{ $labels.port }} CRL of {{ $labels.instance }} is unreadable, incomplete or outdated; its log gives the reason"
+      - alert: CrlMismatch
+        expr: count by (job, port) (count by (job, port, checksum) (pyetcd_crl_revoked_certificates)) > 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "the members of {{ $labels.job }} revoke different {{ $labels.port }} certificates"
+      - alert: ClockSkew
+        # The members are compared with each other, so the clock of Prometheus does not matter.
+        expr: >-
+          max by (job) (pyetcd_server_time_seconds - timestamp(pyetcd_server_time_seconds))
+          - min by (job) (pyetcd_server_time_seconds - timestamp(pyetcd_server_time_seconds)) > 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "the clocks in {{ $labels.job }} differ by {{ $value | humanizeDuration }}; pyetcdctl health names the member"
+      - alert: MemoryLow
+        expr: pyetcd_server_memory_bytes / (pyetcd_server_memory_limit_bytes > 0) > 0.7 or pyetcd_server_memory_fragmented > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is short of memory; pyetcdctl health says whether a restart helps"
       - alert: FewDescriptorsLeft
         expr: os_fd_used / os_fd_limit > 0.8
         for: 5m

@@ -10,6 +10,7 @@ messages, with `/report?member=ID`. The relay asks that member directly, so requ
 
 import asyncio
 import json
+import re
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -17,13 +18,14 @@ from typing import Final
 from pyetcd.base.parsers.urls import Urls
 from pyetcd.http import JSON_HEAD, Request, error
 from pyetcd.monitoring.disk_probes import after_probe
+from pyetcd.monitoring.failures import Failure, Symptom, classify, failure_at
 from pyetcd.monitoring.links import BrokenLink
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report, Reporter
 from pyetcd.monitoring.shared_rounds import SharedRounds
 from pyetcd.monitoring.verdict import judge
 from pyetcd.server.cluster.membership import Member
-from pyetcd.server.cluster.peer_pages import Get, Unreachable, probe_seconds
+from pyetcd.server.cluster.peer_pages import Answer, Get, Unreachable, probe_seconds
 from pyetcd.server.server import MemberServer
 from raft import STALL_SECONDS
 from raft.transport.dialing import StepTimeout, step_timeout
@@ -34,9 +36,6 @@ REPORT_SECONDS: Final = 2.0
 _CAUSE_SECONDS: Final = 1.0
 # The time for a change in the state of a disk to reach all members with the heartbeats
 _SPREAD_SECONDS: Final = 0.3
-# The request steps in which a timeout suggests a frozen process. Earlier steps are handled by the
-# kernel, so they succeed even if the process is frozen.
-_STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
 
 
 class ClusterHealth:
@@ -163,7 +162,7 @@ async def observe_peer(server: MemberServer, get: Get, member: Member) -> Observ
         return await _observe(server, get, member, member.peer_urls, "/report")
     found = await _observe(server, get, member, relay.peer_urls, f"/report?member={member.id:x}")
     # Both of these may describe the relay instead of the member.
-    return found._replace(is_frozen=False, waiting_reason="")
+    return found._replace(failure=None, waiting_reason="")
 
 
 async def _observe(
@@ -180,12 +179,16 @@ async def _observe(
             found = await attempt
             if found.report or found.is_outdated or found.waiting_reason:
                 return found
-            if found.is_frozen:
-                best = found
+            # The URL at which the request got furthest says the most about the member.
+            best = max(found, best, key=_progress)
     finally:
         for task in attempts:
             task.cancel()
     return best
+
+
+def _progress(observed: Observed) -> int:
+    return observed.failure.symptom.value if observed.failure else 0
 
 
 async def _ask(
@@ -197,19 +200,33 @@ async def _ask(
     try:
         async with step_timeout(seconds, url):
             answer = await get(url + page)
-            # Up to release 1.8, a member without data serves only this page.
-            if answer.status == 404 and (await get(f"{url}/members")).status == 503:
-                return silent._replace(waiting_reason="its log gives the reason")
-    except StepTimeout as timeout:
-        return silent._replace(is_frozen=timeout.step in _STEPS_OF_THE_PROCESS)
-    except Unreachable:
-        return silent
+            received, report = clock() / 1e9, Report.decode(answer.body)
+            if report is not None and not report.has_data:
+                return silent._replace(waiting_reason=report.problem)
+            is_own = report is not None and report.id == silent.id
+            # A member of another cluster can have the same ID, but cannot be connected.
+            if not (is_own and silent.is_connected):
+                members = await get(f"{url}/members")
+                # Up to release 1.8, a member without data serves only that page.
+                if answer.status == 404 and members.status == 503:
+                    return silent._replace(waiting_reason="its log gives the reason")
+                if failure := _find_stranger(server, url, members):
+                    return silent._replace(failure=failure)
+    except (StepTimeout, Unreachable) as error:
+        return silent._replace(failure=classify(url, error))
     if answer.status == 404:
         return silent._replace(is_outdated=True)
-    report = Report.decode(answer.body)
-    if report is not None and not report.has_data:
-        return silent._replace(waiting_reason=report.problem)
-    if report is None or report.id != silent.id:
+    if report is None:
         return silent
-    ahead = report.now - clock() / 1e9, report.now - sent
-    return silent._replace(report=report, clock_ahead=ahead)
+    if not is_own:
+        return silent._replace(failure=failure_at(url, Symptom.OTHER_MEMBER, f"{report.id:x}"))
+    return silent._replace(report=report, clock_ahead=(report.now - received, report.now - sent))
+
+
+def _find_stranger(server: MemberServer, url: str, members: Answer) -> Failure | None:
+    """Return a failure if a response to `/members` comes from outside this cluster."""
+    if not re.fullmatch("[0-9a-f]{1,16}", members.cluster_id):
+        return failure_at(url, Symptom.OTHER_PROGRAM, f"HTTP status {members.status}")
+    if int(members.cluster_id, 16) != server.cluster.id:
+        return failure_at(url, Symptom.OTHER_CLUSTER, members.cluster_id)
+    return None

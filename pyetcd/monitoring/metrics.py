@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from pyetcd.base.system.memory import anonymous_memory
 from pyetcd.base.system.process import descriptor_limit, memory_limit
 from pyetcd.monitoring.metric import (
     Histogram,
@@ -23,6 +24,7 @@ from pyetcd.monitoring.metric import (
     gauges,
     histogram,
 )
+from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
 
 _OPEN_FILES: Final = "/dev/fd"
@@ -59,8 +61,32 @@ def server_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         "Members that replaced themselves after losing their data.",
         len(server.cluster.replaced),
     )
+    yield gauge(
+        "pyetcd_server_time_seconds",
+        "The time on this member's clock, in seconds since 1970.",
+        server.wall_clock() / 1e9,
+    )
+    yield from _memory_metrics(server)
     yield from _disk_metrics(server)
     yield from _peer_metrics(server)
+
+
+def _memory_metrics(server: MemberServer) -> Iterator[Metric]:
+    yield gauge(
+        "pyetcd_server_memory_bytes",
+        "The memory in use, without the files that the kernel can drop from it.",
+        anonymous_memory(),
+    )
+    yield gauge(
+        "pyetcd_server_memory_limit_bytes",
+        "The container's memory limit, or what a small machine can spare, or else 0.",
+        server.budget.memory_limit % UNLIMITED,
+    )
+    yield gauge(
+        "pyetcd_server_memory_fragmented",
+        "1 if fragmented memory has lowered the quota until the next restart.",
+        int(server.budget.is_fragmented),
+    )
 
 
 def _disk_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:

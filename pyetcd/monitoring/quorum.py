@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from pyetcd.monitoring.failures import Failure
 from pyetcd.monitoring.links import BrokenLink, broken_links
 from pyetcd.monitoring.report import STOPPED, Report
 from pyetcd.monitoring.tolerance import failure_tolerance, is_quorum
@@ -22,8 +23,8 @@ class Observed(NamedTuple):
     clock_ahead: tuple[float, float] = (0.0, 0.0)
     # Whether the member exchanges Raft messages with the evaluating member
     is_connected: bool = True
-    # Whether the member's host accepted a connection, but its process did not respond
-    is_frozen: bool = False
+    # What happened to the request for its report, unless it succeeded or went through a relay
+    failure: Failure | None = None
     # If the member runs without data, why it has not joined the cluster
     waiting_reason: str = ""
 

@@ -74,6 +74,8 @@ class Report:
     quota_setting: str = ""
     # Whether a fragmented heap has lowered the quota, which a restart cures
     is_fragmented: bool = False
+    # Whether the process still holds the memory of deleted data, even if its quota is intact
+    holds_freed_memory: bool = False
     # The fields of a `LowDisk`, if there is one
     low_directory: str = ""
     low_free_bytes: int = 0
@@ -262,6 +264,7 @@ class Reporter:
             machine_memory=budget.machine_memory,
             quota_setting=budget.limiting_setting,
             is_fragmented=budget.is_fragmented,
+            holds_freed_memory=budget.holds_freed_memory,
             low_directory=low_disk.directory,
             low_free_bytes=low_disk.free_bytes,
             is_short_of_cpu=cpu.is_short,

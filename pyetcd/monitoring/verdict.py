@@ -6,6 +6,7 @@ The web UI and `pyetcdctl health` both display the resulting verdict, so they al
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from pyetcd.base.parsers.plain_text import plain_text
 from pyetcd.monitoring import cpu_meter
 from pyetcd.monitoring.issues.connections import down_issue, relay_issues, replication_issues
 from pyetcd.monitoring.issues.issue import (
@@ -80,21 +81,23 @@ def judge(own: Report, members: Sequence[Observed], *, is_from_init: bool = Fals
     quorum = assess(own, members)
     newest, up = quorum.newest, quorum.up
     labels = Labels({member.id: member.label for member in members})
+    own_name = labels[own.id]
 
-    issues = [*overload_issues(quorum, labels), *cluster_issues(quorum, members, labels[own.id])]
+    issues = [*overload_issues(quorum, labels), *cluster_issues(quorum, members, own_name)]
     issues += alarm_issues(newest, members)
     issues += version_issues(members)
     for member in members:
         name, found = member.label, []
         if member.id not in up or member.waiting_reason:
-            found.append(down_issue(member, members, quorum, labels, is_from_init))
+            down = down_issue(member, members, quorum, labels, own_name, is_from_init=is_from_init)
+            found.append(down)
         else:
             found += storage_issues(member, quorum)
             if quorum.leader:
-                found += replication_issues(member, quorum, labels)
+                found += replication_issues(member, quorum, labels, own_name)
         if member.report is not None:
             if member.report.problem:
-                text = f"{name} does not serve clients: {member.report.problem}."
+                text = f"{name} does not serve clients: {plain_text(member.report.problem)}."
                 found.append(Issue(WARNING, "not_ready", text, "If this lasts, read its log."))
             found += [*resource_issues(name, member.report), *file_issues(name, member.report)]
             found += [*backup_issues(name, member.report), *log_issues(name, member.report)]
@@ -120,7 +123,7 @@ def judge(own: Report, members: Sequence[Observed], *, is_from_init: bool = Fals
     worst = issues[0].severity if issues else HEALTHY
     return Verdict(
         CRITICAL if quorum.tolerance < 0 else worst,
-        _summary(quorum, labels[own.id]),
+        _summary(quorum, own_name),
         quorum.tolerance,
         issues,
         [*_facts(reports or [own], quorum.tolerance), ("Leader", leader)],
@@ -139,13 +142,16 @@ def _with_cpu_remedy(issue: Issue, members: Sequence[Observed], observers: Seque
     are_running = issue.check not in ("member_down", "no_quorum") or all(
         member.report for member in affected
     )
+    is_explained = issue.check == "no_report" and any(
+        member.failure and not member.failure.may_be_delay for member in affected
+    )
     names = [
         member.label
         for member in members
         if member.report and member.report.is_short_of_cpu
         if member in affected or member.id in observers
     ]
-    if issue.check not in _DELAY_CHECKS or not are_running or not names:
+    if issue.check not in _DELAY_CHECKS or not are_running or is_explained or not names:
         return issue
     cause = f"The likely cause is a shortage of CPU on {', '.join(names)}."
     return issue._replace(remedy=f"{cause} {cpu_meter.REMEDY}")

@@ -249,7 +249,7 @@ class MemoryGuard:
         return max(min(max(total - excess, data + margin), held), margin)
 
     def _check_fragmentation(self, own_memory: int) -> None:
-        """Record whether a restart would raise the quota.
+        """Record whether a restart would free memory, and whether it would raise the quota.
 
         A few surviving objects can pin the memory of many deleted ones, and Python cannot reuse it
         for larger values. A process that never held more data would be as large after a restart.
@@ -257,10 +257,9 @@ class MemoryGuard:
         budget, plan = self._budget, self._plan
         total = self._data_size() + budget.history_size
         unexplained = own_memory - _MAX_OVERHEAD * (plan.ceiling - plan.capacity + total)
-        budget.is_fragmented = (
-            budget.quota < min(budget.configured_quota, plan.quota + self._overcounted)
-            and min(unexplained, self._peak - total) > 2 * plan.margin
-        )
+        budget.holds_freed_memory = min(unexplained, self._peak - total) > 2 * plan.margin
+        full_quota = min(budget.configured_quota, plan.quota + self._overcounted)
+        budget.is_fragmented = budget.holds_freed_memory and budget.quota < full_quota
 
     def _on_timer(self) -> None:
         if not self._measure():

@@ -34,7 +34,8 @@ TOPICS = {
     "Backups": r"pyetcd_backup",
     "Certificates, users and the audit log": r"pyetcd_(certificate|crl|audit)|etcd_debugging_auth",
     "Identity and versions": r"etcd_server_(id|version|feature)|etcd_cluster_version",
-    "Process": r"process_|pyetcd_log_|promhttp_|os_fd|etcd_server_file_descriptors",
+    "Process": r"process_|pyetcd_log_|promhttp_|os_fd|etcd_server_file_descriptors"
+    r"|pyetcd_server_(memory|time)",
     "The v2 API": r"etcd_(debugging_)?store|etcd_http",
     "Proxies": r"etcd_proxy",
 }

@@ -11,9 +11,11 @@ from functools import partial
 from random import Random
 from typing import Final
 
+from pyetcd.monitoring.failures import Failure, Symptom
+from pyetcd.monitoring.issues.issue import HEALTHY
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report, Reporter
-from pyetcd.monitoring.verdict import HEALTHY, Verdict, judge
+from pyetcd.monitoring.verdict import Verdict, judge
 from pyetcd.protocol.v2_errors import EtcdError
 from pyetcd.server.commands import SetVersion
 from pyetcd.version import STORAGE_VERSION
@@ -217,6 +219,7 @@ class VerdictCheck:
         for member in server.cluster.in_order():
             is_connected = member.id == own.id or server.transport.is_connected(member.id)
             report = reports.get(member.id) if is_connected else None
+            is_paused = member.id in running and member.id not in reports
             observed.append(
                 Observed(
                     member.id,
@@ -224,7 +227,7 @@ class VerdictCheck:
                     member.is_learner,
                     report,
                     is_connected=is_connected,
-                    is_frozen=member.id in running and member.id not in reports,
+                    failure=Failure(Symptom.SILENT) if is_paused else None,
                 )
             )
         return observed

@@ -7,6 +7,8 @@ from typing import Any, Final
 
 import click
 
+from pyetcd.base.parsers.plain_text import plain_text
+from pyetcd.base.parsers.urls import without_credentials
 from pyetcd.client.errors import NO_QUORUM, NotEtcd, Symptom, Unavailable
 from pyetcd.client.request import path_hint
 from pyetcd.ctl.grammar import GoCommand, arguments, duration, switch
@@ -21,9 +23,10 @@ _EXIT_CODES: Final = {"healthy": 0, "warning": 1, "critical": 2}
 _UNKNOWN: Final = 3
 _COLORS: Final[dict[str, Color]] = {"healthy": "green", "warning": "yellow", "critical": "red"}
 _LATE_HINT: Final = (
-    "the member may be paused or short of CPU, so read its log, or raise --dial-timeout and"
-    " --command-timeout"
+    "a firewall may drop the packets, or the member may be down, paused or short of CPU; read its"
+    " log, or raise --dial-timeout and --command-timeout"
 )
+_MAX_ERROR_LENGTH: Final = 500
 _POLL_SECONDS: Final = 0.3
 _WAIT_SECONDS: Final = 300.0
 # How long a normal start may take. Meanwhile, `--wait` also waits for the first backups, and gives
@@ -49,7 +52,8 @@ def health(settings: Settings, wait: bool, wait_timeout: float | None) -> None:
 
     The exit code is 0 if the cluster is healthy, 1 if something needs attention, 2 if there is a
     critical problem, and 3 if no member returns a report. If --wait succeeds, it is 0 even if
-    warnings remain.
+    warnings remain. An endpoint that cannot be reached from here is named, but does not change the
+    exit code.
     """
     if settings.output not in ("simple", "json"):
         raise unsupported(settings.output)
@@ -83,8 +87,7 @@ def _wait(settings: Settings, timeout_seconds: float) -> dict[str, Any]:
         except Failed as error:
             if error.code != _UNKNOWN:
                 raise  # The flags are invalid.
-            # Keep only each endpoint's own error, without the client's introduction.
-            reasons = [line.rpartition("error #0: ")[2] for line in error.text.splitlines()[1:]]
+            reasons = [_own_error(line) for line in error.text.splitlines()[1:]]
         else:
             reasons = _obstacles(verdict)
             if not reasons and not (is_starting and _lacks_first_backup(verdict)):
@@ -121,17 +124,31 @@ def _best_verdict(settings: Settings) -> dict[str, Any]:
         "failure_tolerance",
         lambda verdict: _sees_leader(verdict) and "writable" in verdict,
     )
-    if verdicts:
-        return max(verdicts, key=_credibility)
-    reasons = (
-        path_hint(url)
+    reasons = {
+        url: path_hint(url)
         or f"{url} serves no health report; for etcd, pyetcd 1.1 or a proxy that forwards only"
         " /v3/, use pyetcdctl endpoint health --cluster"
         if isinstance(error, NotEtcd)
         else _describe_failure(error)
         for url, error in errors.items()
-    )
-    raise failure("the health of the cluster is unknown", _UNKNOWN, "\n".join(reasons))
+    }
+    if not verdicts:
+        raise failure("the health of the cluster is unknown", _UNKNOWN, "\n".join(reasons.values()))
+    verdict = max(verdicts, key=_credibility)
+    if reasons:
+        verdict["endpoint_errors"] = [
+            {
+                "endpoint": without_credentials(url),
+                "error": plain_text(_own_error(reason), _MAX_ERROR_LENGTH),
+            }
+            for url, reason in reasons.items()
+        ]
+    return verdict
+
+
+def _own_error(text: str) -> str:
+    """Return an endpoint's own error, without the client's introduction."""
+    return text.rpartition("error #0: ")[2]
 
 
 def _describe_failure(error: Exception) -> str:
@@ -163,6 +180,9 @@ def _lines(verdict: dict[str, Any]) -> Iterator[str]:
     for issue in verdict["issues"]:
         severity = colored(issue["severity"], _COLORS.get(issue["severity"]))
         yield f"\n{severity}: {issue['text']}\n  {issue['remedy']}"
+    for failed in verdict.get("endpoint_errors", ()):
+        note = colored("note", "yellow")
+        yield f"\n{note}: {failed['endpoint']} gave this client no report.\n  {failed['error']}"
     yield ""
     facts = {**verdict["facts"], "Reported by": verdict["member"]}
     width = max(map(len, facts)) + 1

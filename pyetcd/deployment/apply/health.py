@@ -19,6 +19,7 @@ class Issue(NamedTuple):
     text: str
     # The affected member's name, or ""
     member: str = ""
+    remedy: str = ""
 
     @property
     def stops_writes(self) -> bool:

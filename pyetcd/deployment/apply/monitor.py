@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from pyetcd.base.parsers.plain_text import plain_text
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.cluster import Cluster, View
 from pyetcd.deployment.apply.desired import Desired
@@ -23,6 +24,7 @@ _RELOAD_SECONDS: Final = 2.0
 # How often to ask a machine whether its member has crashed, and to say that the wait goes on
 _SERVICE_SECONDS: Final = 5.0
 _PROGRESS_SECONDS: Final = 30.0
+_MAX_REASON: Final = 1500
 
 
 class Failure(NamedTuple):
@@ -47,15 +49,26 @@ class Monitor:
     def views(self, seconds: float, awaited: str) -> Iterator[View]:
         """Yield the cluster's state repeatedly, until the time is up."""
         began = said = time.monotonic()
+        explained: list[str] = []
         while True:
-            yield self.cluster.view()
+            yield (view := self.cluster.view())
             now = time.monotonic()
             if now - began >= seconds:
                 return
             if now - said >= _PROGRESS_SECONDS:
                 self._say(f"  still waiting for {awaited}")
-                said = now
+                reasons = self._reasons(view)
+                for reason in reasons:
+                    if reason not in explained:
+                        self._say(f"    {reason}")
+                explained, said = reasons, now
             time.sleep(_POLL_SECONDS)
+
+    def _reasons(self, view: View) -> list[str]:
+        """Return what `pyetcdctl health` would say: the issues, and the endpoints that failed."""
+        health = self.cluster.health(view)
+        issues = [f"{issue.text} {issue.remedy}" for issue in health.issues] if health else []
+        return [plain_text(reason, _MAX_REASON) for reason in (*issues, *map(str, view.errors))]
 
     def await_quorum(self) -> View:
         """Return the cluster's state once it serves, or when the time is up."""

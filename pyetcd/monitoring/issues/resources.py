@@ -122,6 +122,12 @@ def _memory_issue(name: str, report: Report) -> Issue:
             f" {size_text(report.quota_bytes)}."
         )
         return Issue(WARNING, "memory", text, _restart_remedy([name]))
+    if report.holds_freed_memory:
+        text = (
+            f"The memory of {name} is fragmented: it uses {size_text(report.memory_bytes)} for"
+            f" {size_text(report.data_bytes)} of data, and has {_memory_text(report)}."
+        )
+        return Issue(WARNING, "memory", text, f"Restart {name} to free the memory of deleted data.")
     if report.machine_memory:
         text = (
             f"{name} uses {size_text(report.memory_bytes)} on {_memory_text(report)}, which can"

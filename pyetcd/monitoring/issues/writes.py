@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from pyetcd.monitoring.issues.connections import CHECK_NETWORK
+from pyetcd.monitoring.issues.connections import check_network
 from pyetcd.monitoring.issues.issue import CRITICAL, WARNING, Issue, Labels
 from pyetcd.monitoring.quorum import Observed, Quorum
 from pyetcd.monitoring.tolerance import is_quorum
@@ -21,7 +21,7 @@ def overload_issues(quorum: Quorum, labels: Labels) -> Iterator[Issue]:
 def cluster_issues(quorum: Quorum, members: Sequence[Observed], own_name: str) -> Iterator[Issue]:
     if quorum.is_cut_off:
         text = f"{own_name} has no leader, although other members have one."
-        remedy = f"Use another member's endpoint. {CHECK_NETWORK}"
+        remedy = f"Use another member's endpoint. {check_network(own_name)}"
         yield Issue(CRITICAL, "no_leader", text, remedy, own_name)
     elif quorum.is_far_behind:
         text = f"{own_name} receives committed writes too late, or not at all."
@@ -31,6 +31,8 @@ def cluster_issues(quorum: Quorum, members: Sequence[Observed], own_name: str) -
         yield Issue(CRITICAL, "no_progress", text, remedy, own_name)
     elif not quorum.is_reachable:
         remedy = "Start the missing members, or repair the network."
+        if any(member.failure and member.failure.is_answered for member in members):
+            remedy = "Repair the missing members, as their own warnings advise."
         with_data = {member.id for member in members if not (member.name and member.waiting_reason)}
         if not is_quorum(quorum.voters, with_data):
             remedy = "Too many members have no data, so restart them with their old disks."

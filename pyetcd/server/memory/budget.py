@@ -123,7 +123,9 @@ class StateBudget:
         self.memory_limit = UNLIMITED
         # The machine's total memory in the latter case, and otherwise 0
         self.machine_memory = 0
-        # Whether the quota is lowered because the process holds memory that it cannot reuse
+        # Whether the process still holds the memory of deleted data, which a restart would free
+        self.holds_freed_memory = False
+        # Whether the quota is lowered for that reason
         self.is_fragmented = False
         self.size = 0
         self.history_size = 0

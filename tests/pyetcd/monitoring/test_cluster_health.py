@@ -9,6 +9,7 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.monitoring.cluster_health import ClusterHealth, observe_peer
+from pyetcd.monitoring.failures import Failure, Symptom
 from pyetcd.monitoring.report import Report
 from pyetcd.monitoring.shared_rounds import PAUSE_SECONDS, SharedRounds
 from pyetcd.server.cluster.peer_pages import Answer, Unreachable
@@ -48,7 +49,7 @@ async def test_steady_requests_cause_few_rounds_and_none_after_a_stop(
     assert rounds.call_count == 2
 
 
-REPORT = Answer(200, "", Report(SECOND.id).encode())
+REPORT = Answer(200, "c1", Report(SECOND.id).encode())
 
 
 def server_with_relay() -> FakeServer:
@@ -98,7 +99,7 @@ def test_relay_queries_only_its_peers(query: str) -> None:
 @virtual
 async def test_member_counts_only_with_its_own_report_or_as_an_earlier_release() -> None:
     answers = [REPORT, REPORT._replace(body=Report(THIRD.id).encode())]
-    answers += [Answer(status, "", b"text") for status in (200, 400, 404, 502, 503)]
+    answers += [Answer(status, "c1", b"text") for status in (200, 400, 404, 502, 503)]
     for answer, is_learner, is_connected in product(answers, (False, True), (False, True)):
         server, member = server_with_relay(), SECOND._replace(is_learner=is_learner)
         server.transport.peers = {SECOND.id: None} if is_connected else {}
@@ -167,8 +168,39 @@ async def test_verdict_does_not_wait_for_the_long_writes_of_a_starved_member(is_
     server = FakeServer(members=(FIRST, SECOND))
     server.config, server.is_learner, server.node.core.awaits_disk = parse([], {}), False, True
     peer = Report(SECOND.id, cpu_starved_share=0.0 if is_own else 0.9)
-    get = AsyncMock(return_value=Answer(200, "", peer.encode()))
+    get = AsyncMock(return_value=Answer(200, "c1", peer.encode()))
     health = ClusterHealth(server, Mock(report=lambda: Report(FIRST.id)), get, lambda: is_own)
     wire = Wire(health.verdict).send(request())
     await asyncio.sleep(STALL_SECONDS / 2)
     assert wire.response().status == 200
+
+
+@pytest.mark.parametrize(
+    ("answer", "symptom", "detail"),
+    [
+        (REPORT._replace(cluster_id="c2"), Symptom.OTHER_CLUSTER, "c2"),
+        (REPORT._replace(body=Report(THIRD.id).encode()), Symptom.OTHER_MEMBER, f"{THIRD.id:x}"),
+        (Answer(404, "", b"secret"), Symptom.OTHER_PROGRAM, "HTTP status 404"),
+        (Answer(200, "secret", b"{}"), Symptom.OTHER_PROGRAM, "HTTP status 200"),
+    ],
+    ids=["same ID in another cluster", "other member", "web server", "other JSON"],
+)
+@virtual
+async def test_stranger_is_not_mistaken_for_the_member(answer, symptom, detail):
+    server = server_with_relay()
+    server.transport.peers, server.transport.relays = {}, {}
+    member = SECOND._replace(peer_urls=("http://user:secret@host:2380",))
+    found = await observe_peer(server, AsyncMock(return_value=answer), member)
+    assert (found.report, found.is_outdated) == (None, False)
+    assert found.failure == Failure(symptom, "host:2380", detail)
+
+
+@pytest.mark.parametrize("urls", [("http://a:1", "http://b:1"), ("http://b:1", "http://a:1")])
+@virtual
+async def test_url_that_got_furthest_describes_the_member_but_a_relay_does_not(urls):
+    async def get(url: str) -> Answer:
+        raise Unreachable from ConnectionResetError() if "//a:" in url else ConnectionRefusedError()
+
+    found = await observe_peer(server_with_relay(), get, THIRD._replace(peer_urls=urls))
+    assert found.failure == Failure(Symptom.CLOSED, "a:1")
+    assert (await observe_peer(server_with_relay(), get, SECOND)).failure is None

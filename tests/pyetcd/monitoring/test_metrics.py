@@ -12,6 +12,7 @@ from pyetcd.monitoring import metrics
 from pyetcd.monitoring.metrics import server_metrics
 from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.memory.budget import StateBudget
 from pyetcd.server.traffic import Traffic
 from pyetcd.v2.api.metrics import KeyRequests, v2_metrics
 from pyetcd.v2.store import Store
@@ -58,6 +59,10 @@ class MeasuredServer:
     member_id: int = 0xA
     leader: int = 0xA
     is_leader: bool = False
+    budget: StateBudget = field(default_factory=lambda: StateBudget(-1, [], float))
+
+    def wall_clock(self) -> int:
+        return 1_500_000_000
 
 
 def scrape(server: MeasuredServer, requests: KeyRequests) -> dict[str, float]:

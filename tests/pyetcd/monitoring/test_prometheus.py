@@ -29,6 +29,7 @@ needs_prometheus = pytest.mark.skipif(
 )
 
 OF = 'job="etcd",instance="a"'
+OTHER = 'job="etcd",instance="b"'
 CALL = f'{OF},grpc_service="KV",grpc_method="Put",grpc_type="unary"'
 # What makes each alert fire: series, and their values in each minute
 CAUSES: dict[str, dict[str, str]] = {
@@ -82,6 +83,24 @@ CAUSES: dict[str, dict[str, str]] = {
         f"etcd_server_has_leader{{{OF}}}": "1x60",
     },
     "LinkRelayed": {f'pyetcd_network_relayed_peers{{{OF},Local="a",Remote="b"}}': "1x60"},
+    "MemberDisconnected": {f'etcd_network_active_peers{{{OF},Local="a",Remote="b"}}': "0x60"},
+    "BackupDeletionFailing": {f"pyetcd_backup_deletion_failing{{{OF}}}": "1x60"},
+    "RestoreAmbiguous": {f"pyetcd_backup_restore_ambiguous{{{OF}}}": "1x60"},
+    "LogFailing": {f"pyetcd_log_output_failing{{{OF}}}": "1x60"},
+    "CertificateReloadFailing": {f"pyetcd_certificate_reload_failing{{{OF}}}": "1x60"},
+    "CrlUnusable": {f'pyetcd_crl_file_unusable{{{OF},port="peer"}}': "1x60"},
+    "CrlMismatch": {
+        f'pyetcd_crl_revoked_certificates{{{OF},port="peer",checksum="1"}}': "1x60",
+        f'pyetcd_crl_revoked_certificates{{{OTHER},port="peer",checksum="2"}}': "1x60",
+    },
+    "ClockSkew": {
+        f"pyetcd_server_time_seconds{{{OF}}}": "0+60x60",
+        f"pyetcd_server_time_seconds{{{OTHER}}}": "2+60x60",
+    },
+    "MemoryLow": {
+        f"pyetcd_server_memory_bytes{{{OF}}}": "71x60",
+        f"pyetcd_server_memory_limit_bytes{{{OF}}}": "100x60",
+    },
     "DiskStalled": {f"pyetcd_server_disk_stalled{{{OF}}}": "1x60"},
     "DiskFull": {f"etcd_wal_no_space{{{OF}}}": "1x60"},
     "BackupMissing": {
@@ -108,6 +127,12 @@ LOGIN = f'{OF},grpc_service="etcdserverpb.Auth",grpc_method="Authenticate",grpc_
 LEADER = f'{OF},grpc_service="v3electionpb.Election",grpc_method="Leader",grpc_type="unary"'
 # A single member whose clients wait for locks, and look for the leader of an empty election
 HARMLESS = {
+    # It has no memory limit, and only the clock of Prometheus is wrong.
+    f"pyetcd_server_memory_bytes{{{OF}}}": "71x60",
+    f"pyetcd_server_memory_limit_bytes{{{OF}}}": "0x60",
+    f"pyetcd_server_time_seconds{{{OF}}}": "500+60x60",
+    f'pyetcd_crl_revoked_certificates{{{OF},port="peer",checksum="1"}}': "1x60",
+    f'pyetcd_crl_revoked_certificates{{{OF},port="client",checksum="2"}}': "1x60",
     f"pyetcd_server_failure_tolerance{{{OF}}}": "0x60",
     f"pyetcd_server_voters{{{OF}}}": "1x60",
     f'grpc_server_handled_total{{{LEADER},grpc_code="Unknown"}}': "0+9x60",

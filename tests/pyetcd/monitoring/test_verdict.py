@@ -7,6 +7,7 @@ from itertools import permutations, product
 
 import pytest
 
+from pyetcd.monitoring.failures import Failure, Symptom
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import STOPPED, WORKING, Report
 from pyetcd.monitoring.verdict import judge
@@ -20,7 +21,11 @@ def members(size=3, down=(), leader=1, **last):
     up = [id for id in range(1, size + 1) if id not in down]
     usual = Report(version="1.2.0", now=NOW, term=2, leader=leader, responsive=up)
     reports = {id: replace(usual, id=id, **(last if id == size else {})) for id in up}
-    return [Observed(id, f"m{id}", report=reports.get(id)) for id in range(1, size + 1)]
+    failures = dict.fromkeys(down, Failure(Symptom.NO_RESPONSE, "host:2380", "why"))
+    return [
+        Observed(id, f"m{id}", report=reports.get(id), failure=failures.get(id))
+        for id in range(1, size + 1)
+    ]
 
 
 def verdict(observed):
@@ -311,8 +316,11 @@ def test_stalled_half_of_the_voters_explains_why_writes_have_stopped():
 
 def test_verdict_distinguishes_paused_partitioned_and_dead_members():
     *others, last = members(down=[3])
-    assert verdict([*others, last]).issues[0].text == "m3 is down or unreachable."
-    assert "paused" in verdict([*others, last._replace(is_frozen=True)]).issues[0].remedy
+    assert verdict([*others, last]).issues[0].text == (
+        "m3 is down or unreachable. m1 gets no response from host:2380 (why)."
+    )
+    paused = last._replace(failure=Failure(Symptom.SILENT))
+    assert "paused" in verdict([*others, paused]).issues[0].remedy
     others[0].report.one_way = [3]
     assert "one-way partition" in verdict([*others, last]).issues[0].text
 
@@ -423,7 +431,9 @@ def test_member_that_is_far_behind_reports_a_lost_quorum_instead():
 )
 def test_member_without_data_gives_its_own_reason(down, empty):
     observed = [
-        member._replace(report=None, waiting_reason="why") if member.id in empty else member
+        member._replace(report=None, failure=None, waiting_reason="why")
+        if member.id in empty
+        else member
         for member in members(down=down)
     ]
     issues = verdict(observed).issues
@@ -462,7 +472,49 @@ def test_stopped_members_are_not_blamed_on_the_cpu_of_a_survivor():
 
 def test_late_report_of_a_connected_leader_is_not_blamed_on_the_firewall():
     observed = members(leader=3)
-    observed[2] = observed[2]._replace(report=None, is_frozen=True)
+    observed[2] = observed[2]._replace(report=None, failure=Failure(Symptom.SILENT))
     (issue,) = verdict(observed).issues
     assert "short of CPU" in issue.remedy
     assert "firewall" not in issue.remedy
+
+
+@pytest.mark.parametrize("symptom", Symptom)
+def test_observation_is_always_shown_and_only_silence_suggests_a_new_machine(symptom):
+    failure = Failure(symptom, "host:2380", "{detail}")
+    for is_up, is_heard, name in product((False, True), (False, True), ("m3", "")):
+        *others, last = members(down=[] if is_up else [3])
+        for other in others:
+            other.report.one_way = [3] if is_heard and not is_up else []
+        observed = [*others, last._replace(name=name, report=None, failure=failure)]
+        (issue,) = judge(others[0].report, observed, is_from_init=True).issues
+        assert "host:2380" in issue.text
+        is_gone = symptom is Symptom.NO_RESPONSE and name and not (is_up or is_heard)
+        assert ("init move" in issue.remedy) == bool(is_gone)
+
+
+@pytest.mark.parametrize("symptom", Symptom)
+def test_shortage_of_cpu_explains_only_a_timeout(symptom):
+    own, other, last = members()
+    own.report.is_short_of_cpu = True
+    (issue,) = verdict([own, other, last._replace(report=None, failure=Failure(symptom))]).issues
+    is_timeout = symptom in (Symptom.NO_RESPONSE, Symptom.SILENT)
+    assert ("shortage of CPU on m1" in issue.remedy) == is_timeout
+
+
+def test_running_members_are_not_to_be_started_when_the_quorum_is_lost():
+    own, *others = members(down=[2, 3])
+    others = [other._replace(failure=Failure(Symptom.UNTRUSTED)) for other in others]
+    assert not any("Start" in issue.remedy for issue in verdict([own, *others]).issues)
+
+
+def test_reason_of_another_member_is_one_bounded_line_without_passwords():
+    *others, last = members(down=[3])
+    reason = "\x1b[2J\nhttps://user:secret@host" + "x" * 100_000
+    for observed in (
+        [*others, last._replace(failure=None, waiting_reason=reason)],
+        members(problem=reason),
+    ):
+        (issue,) = verdict(observed).issues
+        assert issue.text.isprintable()
+        assert "https://hostx" in issue.text
+        assert len(issue.text) < 1100

@@ -1,4 +1,4 @@
-"""A restart is advised exactly if it would raise the quota. The process's size is imitated."""
+"""A restart is advised exactly if it would help. The process's size is imitated."""
 
 import pytest
 
@@ -29,6 +29,8 @@ def test_restart_is_advised_while_deleted_keys_hold_the_memory(
     cluster = SimulatedCluster(1)
     member, client = cluster.leader, Client(cluster, cluster.leader)
     container = Container(member, 200_000)
+    # Below the threshold of the warning, so that only a lowered quota causes one
+    monkeypatch.setattr("pyetcd.monitoring.report.anonymous_memory", lambda: 1)
 
     def fill(count: int) -> list[object]:
         return [client.ask("KV.Put", PutRequest(b"%d" % key, bytes(5000))) for key in range(count)]
@@ -53,3 +55,32 @@ def test_restart_is_advised_while_deleted_keys_hold_the_memory(
     container.other_bytes = 1
     cluster.run(3)
     assert not restart_advice()
+
+
+@pytest.mark.slow
+def test_restart_is_advised_instead_of_deleting_keys_that_are_gone(monkeypatch):
+    """The quota is still intact in this case."""
+    monkeypatch.setattr(memory_guard, "MEASURED_BYTES", 1000)
+    monkeypatch.setattr(memory_plan, "MIN_HEADROOM_BYTES", 0)
+    monkeypatch.setattr(memory_plan, "PROCESS_BYTES", 1)
+    cluster = SimulatedCluster(1)
+    member, client = cluster.leader, Client(cluster, cluster.leader)
+    container = Container(member, 200_000)
+    monkeypatch.setattr("pyetcd.monitoring.report.anonymous_memory", container.measure)
+
+    def remedies() -> list[str]:
+        cluster.run(3)
+        report = Reporter(member.server, list, member.metrics).report()
+        issues = judge(report, [Observed(1, "m1", report=report)]).issues
+        return [issue.remedy for issue in issues if issue.check == "memory"]
+
+    for key in range(20):
+        client.ask("KV.Put", PutRequest(b"%d" % key, bytes(5000)))
+    container.other_bytes += 145_000 - container.measure()
+    assert remedies() == ["Raise its memory limit, or delete keys."]
+    client.ask("KV.DeleteRange", DeleteRangeRequest(b"\0", b"\0"))
+    client.ask("KV.Compact", CompactionRequest(client.store.revision))
+    container.other_bytes = 145_000
+    assert remedies() == ["Restart m1 to free the memory of deleted data."]
+    container.other_bytes = 1
+    assert remedies() == []

@@ -194,3 +194,20 @@ async def test_endpoint_with_an_alarm_or_an_error_is_unhealthy_in_every_format(
     for output in ("table", "fields"):
         shown = (await ctl("endpoint", "health", "-w", output)).out
         assert all(text in shown for text in (server.url, "false", error))
+
+
+async def test_endpoint_without_a_report_is_named_but_does_not_change_the_exit_code(
+    server: FakeMember, ctl: Ctl
+) -> None:
+    server.always("GET", "/health/cluster", HEALTHY | {"summary": "", "facts": {}, "member": "a"})
+    assert "note" not in (await ctl("health")).out
+    async with FakeMember() as stopped:
+        url = stopped.url
+    ctl.endpoint += f",{url}"
+    outcome = await ctl("health")
+    assert outcome.code == 0
+    assert f"note: {url} gave this client no report.\n  dial tcp" in outcome.out
+    verdict = json.loads((await ctl("health", "-w", "json")).out)
+    (failed,) = verdict["endpoint_errors"]
+    assert (verdict["status"], verdict["issues"], failed["endpoint"]) == ("healthy", [], url)
+    assert "connection refused" in failed["error"]

@@ -1,7 +1,7 @@
 """A member is stopped only while the quorum can do without it, and every member is awaited."""
 
 from contextlib import nullcontext
-from itertools import product
+from itertools import islice, product
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -9,7 +9,7 @@ import pytest
 
 from pyetcd.client.v3.admin import Member
 from pyetcd.deployment import InitError
-from pyetcd.deployment.apply.cluster import Probe, View
+from pyetcd.deployment.apply.cluster import FailedProbe, Probe, View
 from pyetcd.deployment.apply.health import UNKNOWN, Health, Issue
 from pyetcd.deployment.apply.monitor import Monitor
 from pyetcd.deployment.machines import Machine
@@ -82,3 +82,14 @@ def test_a_wait_for_health_ends_early_only_if_all_is_well_or_writes_have_stopped
         monitor.cluster.health = Mock(side_effect=verdicts)
         final = [issues for issues in moments if not issues or alarm in issues]
         assert monitor.await_health(lambda health: health.issues) == [*final, moments[-1]][0]
+
+
+def test_long_wait_gives_each_reason_once(monkeypatch) -> None:
+    monkeypatch.setattr("pyetcd.deployment.apply.monitor._PROGRESS_SECONDS", 0)
+    monkeypatch.setattr("pyetcd.deployment.apply.monitor._POLL_SECONDS", 0)
+    down = Health("warning", "", 0, (Issue("warning", "member_down", "Why.", "c", "Remedy."),))
+    view, said = View(errors=(FailedProbe("https://c", "timed\nout"),)), []
+    cluster = SimpleNamespace(view=lambda: view, health=Mock(side_effect=[None, down, down]))
+    list(islice(Monitor(cluster, 60, said.append).views(60, "c"), 4))
+    waiting = "  still waiting for c"
+    assert said == [waiting, "    https://c: timed out", waiting, "    Why. Remedy.", waiting]

@@ -115,6 +115,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has no connection to member {{ $labels.Remote }}; pyetcdctl health names the cause"
+      - alert: MemberCopied
+        expr: pyetcd_network_copied_peers == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "a copy of member {{ $labels.Remote }} tries to connect to {{ $labels.instance }}; pyetcdctl health names its address"
       - alert: DiskStalled
         expr: pyetcd_server_disk_stalled == 1
         for: 1m

@@ -178,6 +178,12 @@ def _peer_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         names,
         [((local, f"{peer:x}"), int(transport.relay_to(peer) != 0)) for peer in peers],
     )
+    yield gauges(
+        "pyetcd_network_copied_peers",
+        "1 for each member of which a copy, such as a cloned machine, tries to connect.",
+        names,
+        [((local, f"{peer:x}"), int(transport.copy_of(peer) is not None)) for peer in peers],
+    )
     found = [(f"{peer:x}", transport.stats(peer)) for peer in peers]
     stats = [((name,), totals) for name, totals in found if totals is not None]
     for name, label in (

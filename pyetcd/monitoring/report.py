@@ -60,6 +60,8 @@ class Report:
     relayed: list[list[int]] = field(default_factory=list)
     # The peers that can reach this member, but that it cannot reach
     one_way: list[int] = field(default_factory=list)
+    # Each peer that runs twice, as "ID ORIGINAL COPY" with a hexadecimal ID and two addresses
+    copies: list[str] = field(default_factory=list)
     alarms: list[str] = field(default_factory=list)
     # Each alarm with the ID of the member it was raised for, as in "NOSPACE 8e9e05c52164694d"
     alarm_owners: list[str] = field(default_factory=list)
@@ -177,7 +179,8 @@ def _is_valid(value: object, kind: type) -> bool:
 def _is_valid_item(name: str, item: object) -> bool:
     if name == "relayed":
         return isinstance(item, list) and [_is_valid(part, int) for part in item] == [True, True]
-    return _is_valid(item, str if name in ("alarms", "alarm_owners", "unusable_crls") else int)
+    has_strings = name in ("alarms", "alarm_owners", "copies", "unusable_crls")
+    return _is_valid(item, str if has_strings else int)
 
 
 def _disabled_features(config: Config) -> tuple[str, ...]:
@@ -254,6 +257,11 @@ class Reporter:
                 peer_id
                 for peer_id in transport.peer_ids
                 if transport.hears(peer_id) and not transport.is_connected(peer_id)
+            ],
+            copies=[
+                f"{peer_id:x} {copy.original_host} {copy.copy_host}"
+                for peer_id in transport.peer_ids
+                if (copy := transport.copy_of(peer_id))
             ],
             alarms=sorted({name for name, _ in alarms}),
             alarm_owners=[f"{name} {member_id:x}" for name, member_id in alarms],

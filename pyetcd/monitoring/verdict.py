@@ -8,7 +8,12 @@ from typing import Final, NamedTuple
 
 from pyetcd.base.parsers.plain_text import plain_text
 from pyetcd.monitoring import cpu_meter
-from pyetcd.monitoring.issues.connections import down_issue, relay_issues, replication_issues
+from pyetcd.monitoring.issues.connections import (
+    copy_issues,
+    down_issue,
+    relay_issues,
+    replication_issues,
+)
 from pyetcd.monitoring.issues.issue import (
     CRITICAL,
     HEALTHY,
@@ -105,6 +110,7 @@ def judge(own: Report, members: Sequence[Observed], *, is_from_init: bool = Fals
                 found.append(space_issue(name, member.report))
         issues += [issue._replace(member=name) for issue in found]
     issues += relay_issues(quorum.links, labels)
+    issues += copy_issues(members)
     if "NOSPACE" not in newest.alarms:
         issues += quota_issues(members)
     issues += restore_issues(members)

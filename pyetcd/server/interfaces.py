@@ -8,6 +8,7 @@ from typing import Protocol
 
 from raft import ConfigChange, Core, DiskDurations, Envelope, Leadership
 from raft.transport import PeerStats
+from raft.transport.copies import Copy
 
 
 class RaftNode(Protocol):
@@ -83,6 +84,8 @@ class Peers(Protocol):
     def is_connected(self, peer_id: int) -> bool: ...
 
     def relay_to(self, peer_id: int) -> int: ...
+
+    def copy_of(self, peer_id: int) -> Copy | None: ...
 
     def relay_from(self, peer_id: int) -> int: ...
 

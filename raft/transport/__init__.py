@@ -7,6 +7,7 @@ nothing about consensus. protocol.md describes the wire format.
 Start with `transport.py`, which owns the other components. Outgoing messages pass through
 `channel.py` and `stream.py`. `peer.py` dials the other members, and `listener.py` accepts their
 connections. Both use `connection.py` to perform the handshake that `handshake.py` defines.
+`copies.py` tells a copy of a member from the original.
 `dialing.py` resolves names and opens TCP and TLS connections. `polling.py` accepts connections
 on the default event loop of Windows.
 

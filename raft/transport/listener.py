@@ -54,6 +54,7 @@ class PeerListener:
         is_member: Callable[[int], bool],
         tls: SSLContext | None,
         relay: Callable[[Hello, Connection], Awaitable[None]] | None = None,
+        refuse_copy: Callable[[Hello, str], Awaitable[None]] | None = None,
     ) -> None:
         """Create a listener. The callbacks raise Refusal to reject a connection.
 
@@ -65,6 +66,7 @@ class PeerListener:
         self._answer = answer
         self._accept = accept
         self._relay = relay
+        self._refuse_copy = refuse_copy
         self._snapshots = SnapshotServer(local, is_member)
         self._tls = tls
         self._servers: list[asyncio.Server] = []
@@ -149,7 +151,10 @@ class PeerListener:
             del self._unchecked[connection]
             answer = self._answer(hello)
             if not answer and not hello.snapshot:
-                stream = self._accept(hello, connection.remote_host)
+                host = connection.remote_host
+                if self._refuse_copy is not None:
+                    await self._refuse_copy(hello, host)
+                stream = self._accept(hello, host)
                 self._logged.clear()
                 connection.write_answer(text=accept_version(hello))
                 connection.give_to(stream)

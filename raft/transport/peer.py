@@ -16,6 +16,7 @@ from raft.errors import PeerRejected, RaftError, show_id
 from raft.messages import Append, Envelope, InstallSnapshot
 from raft.transport.channel import Channel
 from raft.transport.connection import Connection, Unanswered, connect, dial, greet
+from raft.transport.copies import Copy, CopyCheck
 from raft.transport.dialing import race, step_timeout
 from raft.transport.handshake import RELAY_VERSION, Hello
 from raft.transport.link import send_receipt
@@ -54,6 +55,9 @@ class Peer:
         self.host = host
         self.channel = Channel(peer_id, local)
         self.route = Route(peer_id, self.channel, local, self._dial_through)
+        self.copies = CopyCheck(local)
+        # The host of the latest direct incoming stream.
+        self._incoming_host = ""
         # The URLs that the peer advertised on its incoming stream.
         self.own_urls: tuple[str, ...] = ()
         # The `server_version` that the peer sent in its latest handshake.
@@ -111,8 +115,17 @@ class Peer:
             stream.close(reason)
         self.channel.stop()
 
-    def accept(self, stream: PeerStream, hello: Hello) -> None:
+    async def find_copy(self, host: str) -> Copy | None:
+        """Return both addresses if a direct connection from `host` comes from a copy."""
+        stream = self.channel.incoming
+        if stream is None:
+            return None
+        return await self.copies.find(stream, self._incoming_host, host, self._urls)
+
+    def accept(self, stream: PeerStream, hello: Hello, host: str = "") -> None:
         """Start receiving on a stream that the peer has dialed, replacing any older one."""
+        if not hello.relayed_by:
+            self._incoming_host = host
         self.own_urls = hello.peer_urls
         self.introduction = hello.text
         self._newest_version = hello.newest

@@ -99,6 +99,8 @@ class PeerStream(asyncio.Protocol):
         self.age_ticks = 0
         # Set whenever data arrives. The stream's owner may clear it.
         self.has_received = False
+        # How many times data has arrived.
+        self.read_count = 0
         # What an outgoing stream has sent, if its peer sends receipts, and what an incoming one has
         # received.
         self.backlog: Backlog | None = None
@@ -126,6 +128,11 @@ class PeerStream(asyncio.Protocol):
         transport.set_protocol(self)
         if received:
             self.data_received(received)
+
+    @property
+    def is_lively(self) -> bool:
+        """Whether the stream is open, and has not missed a whole tick's keepalives."""
+        return self._silent_ticks <= 1 and not self.lost.done()
 
     @property
     def write_buffer_bytes(self) -> int:
@@ -199,6 +206,7 @@ class PeerStream(asyncio.Protocol):
             return
         self._silent_ticks = 0
         self.has_received = True
+        self.read_count += 1
         try:
             frames = self._frames.feed(data)
         except FrameError as error:

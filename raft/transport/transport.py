@@ -16,6 +16,7 @@ from raft.errors import name_server, noun_for, show_id
 from raft.messages import Envelope, InstallSnapshot
 from raft.transport.channel import PeerStats
 from raft.transport.connection import dial
+from raft.transport.copies import Copy
 from raft.transport.dialing import step_timeout
 from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, check_hello, decode_hello
 from raft.transport.link import PULSES_PER_TICK
@@ -103,6 +104,7 @@ class Transport:
             is_member=self._is_member,
             tls=server_tls,
             relay=self._relay.open,
+            refuse_copy=self._refuse_copy,
         )
         self._peers: dict[int, Peer] = {}
         self._removed: set[int] = set()
@@ -245,6 +247,11 @@ class Transport:
         pairs = {splice.members for splice in self._local.splices}
         return sorted(pair for pair in pairs if self._local.member_id not in pair)
 
+    def copy_of(self, peer_id: int) -> Copy | None:
+        """Return both addresses if a copy of the peer keeps trying to take its place."""
+        peer = self._peers.get(peer_id)
+        return peer.copies.recent if peer is not None else None
+
     def stats(self, peer_id: int) -> PeerStats | None:
         """Return a peer's live traffic counters, or None if the peer is unknown."""
         peer = self._peers.get(peer_id)
@@ -302,10 +309,13 @@ class Transport:
 
     # --------------------------------------------------------------- connections from members
 
+    def _require_running(self) -> None:
+        if not self._is_running:
+            raise Refusal(f"this {noun_for(self._local.member_id)} is shutting down", UNAVAILABLE)
+
     def _check_hello(self, data: bytes) -> Hello:
         local = self._local
-        if not self._is_running:
-            raise Refusal(f"this {noun_for(local.member_id)} is shutting down", UNAVAILABLE)
+        self._require_running()
         hello = decode_hello(data, local.member_id, local.oldest_version)
         if hello.cluster_id != local.cluster_id:
             self._on_other_cluster(hello)
@@ -332,6 +342,25 @@ class Transport:
             f" lose writes; to get another {noun}, add it and start it with an empty directory"
         )
 
+    async def _refuse_copy(self, hello: Hello, host: str) -> None:
+        """Raise Refusal if the dialer is a copy of a connected member, with the same URLs."""
+        peer, local = self._peers.get(hello.sender), self._local
+        # A relayed connection comes from the relay's address, and never replaces a direct one.
+        if peer is None or not peer.is_member or hello.relayed_by:
+            return
+        if copy := await peer.find_copy(host):
+            raise Refusal(
+                f"{name_server(hello.sender)} is already running at {copy.original_host}, the"
+                f" address of its URL, so the one at {copy.copy_host} is a copy, such as a cloned"
+                f" machine. Stop it immediately, because two such {noun_for(hello.sender)}s can"
+                " lose writes"
+            )
+        # The sender may have been removed, or this member stopped, in the meantime.
+        self._require_running()
+        check_hello(
+            hello, member_id=local.member_id, cluster_id=local.cluster_id, removed=self._removed
+        )
+
     def _accept(self, hello: Hello, host: str) -> PeerStream:
         peer = self._peers.get(hello.sender)
         if peer is None:
@@ -354,7 +383,7 @@ class Transport:
             max_silent_ticks=tuning.silent_ticks,
             streams=self._local.streams,
         )
-        peer.accept(stream, hello)
+        peer.accept(stream, hello, host)
         return stream
 
     def _is_member(self, server_id: int) -> bool:

@@ -123,6 +123,9 @@ class SimulatedPeers:
     def is_connected(self, peer_id: int) -> bool:
         return self.active_since(peer_id) is not None
 
+    def copy_of(self, peer_id: int) -> None:
+        return None
+
     def relay_to(self, peer_id: int) -> int:
         return 0
 

@@ -4,7 +4,9 @@ An incident stops and restarts that member as it needs. Whatever it registers on
 undone before the member gets its usual settings back.
 """
 
+import copy
 import select
+import shutil
 import socket
 import socketserver
 import ssl
@@ -16,11 +18,13 @@ from threading import Thread
 from urllib.parse import urlsplit
 
 from scripts.harness.deployment import DOMAIN, Deployment
+from scripts.harness.hosts import Hosts
 from scripts.harness.init_cluster import InitCluster
-from scripts.harness.processes import free_port
+from scripts.harness.processes import COMMAND, free_port
 from tests.cluster.clocks import LIBFAKETIME
 
 LOOPBACK = "127.0.0.1"
+CLONE = "127.0.0.9"
 
 
 class _Server(socketserver.ThreadingTCPServer):
@@ -117,6 +121,27 @@ class Scene:
     def leave_proxy_behind(self) -> None:
         self.member.kill()
         self._forward((LOOPBACK, self.peer_port), free_port())
+
+    def boot_clone(self) -> None:
+        """Start a copy whose names lead to proxies, which connect from another address."""
+        clone, data = copy.copy(self.member), self.directory / "data"
+        self.member.stop()
+        shutil.copytree(self.member.data_dir, data)
+        self.member.cont()
+        peers = [urlsplit(member.peer_url) for member in self.cluster.members]
+        for peer in peers[:-1]:
+            self._forward((CLONE, peer.port), peer.port, source=CLONE)
+        hosts = Hosts(self.directory / "hosts", {peer.hostname: CLONE for peer in peers})
+        clone.process, clone.command = None, hosts.enter(COMMAND)
+        clone.log_path = self.directory / "clone.log"
+        clone.environment = {
+            "ETCD_DATA_DIR": str(data),
+            "ETCD_BACKUP_DIR": str(self.directory),
+            "ETCD_LISTEN_CLIENT_URLS": f"https://{CLONE}:{free_port()}",
+            "ETCD_LISTEN_PEER_URLS": f"https://{CLONE}:{self.peer_port}",
+        }
+        clone.start()
+        self.stack.callback(clone.close)
 
     # Their parts
 

@@ -34,6 +34,7 @@ INCIDENTS = [
     (Scene.run_http_server, f"{ADDRESS} does not respond .* is not TLS", "Another program"),
     (Scene.run_https_server, f"{ADDRESS} does not respond .* status 404", "Another program"),
     (Scene.leave_proxy_behind, f"{ADDRESS} closed the connection", "a proxy"),
+    (Scene.boot_clone, "node3 runs at 127.0.0.1, and a copy .* from 127.0.0.9", "Stop the copy"),
 ]
 # What a busy machine or a restart may really cause, whatever the incident
 UNRELATED = ("cpu", "slow_disk", "backup")

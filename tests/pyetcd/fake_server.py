@@ -43,6 +43,9 @@ class FakeTransport:
     def relay_to(self, peer_id: int) -> int:
         return self.relays.get(peer_id, 0)
 
+    def copy_of(self, peer_id: int) -> None:
+        return None
+
     def stats(self, peer_id: int) -> PeerStats | None:
         return self.peers.get(peer_id)
 

@@ -34,6 +34,10 @@ _MAX_REMEMBERED: Final = 1024
 _MAX_LOGGED: Final = 64
 # The source address of all local connections, even of a member that listens on 127.0.0.2
 _LOCAL_SOURCE: Final = IPv4Address("127.0.0.1")
+_ADVICE: Final = (
+    "if that machine is a copy of a member, stop it; if it is the member itself, add the address to"
+    " the certificate"
+)
 
 Address: TypeAlias = IPv4Address | IPv6Address
 # A host name to resolve, or an address whose names to look up
@@ -150,16 +154,13 @@ class PeerAddresses:
         self._logged.add(text)
         if self.is_enforced:
             log.warning(
-                "rejected connection on peer endpoint: the peer %s; add the address to the"
-                " certificate, or remove --peer-require-address-match",
+                "rejected connection on peer endpoint: the peer %s; %s, or remove"
+                " --peer-require-address-match",
                 text,
+                _ADVICE,
             )
         else:
-            log.warning(
-                "a peer %s; add the address to the certificate, or set"
-                " --peer-skip-client-san-verification",
-                text,
-            )
+            log.warning("a peer %s; %s", text, _ADVICE)
 
 
 def _origin(transport: asyncio.Transport) -> tuple[Certificate, Address | None]:

@@ -6,7 +6,10 @@ from typing import Final, NamedTuple
 
 _CRITICAL: Final = "critical"
 # What every rollout causes for a while, and what depends on the machines instead of the folder
-_UNRELATED: Final = ("mixed_versions", "crl_mismatch", "slow_disk", "cpu", "clock_skew")
+_UNRELATED: Final = (
+    *("mixed_versions", "crl_mismatch"),
+    *("slow_disk", "cpu", "clock_skew", "member_copy"),
+)
 # No change is to blame for these either, but they announce further issues of their member.
 _LOW_SPACE: Final = ("backup_space", "disk_space")
 

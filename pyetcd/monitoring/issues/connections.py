@@ -194,3 +194,18 @@ def relay_issues(links: Sequence[BrokenLink], labels: Labels) -> Iterator[Issue]
         remedy = check_network(labels[source])
         remedy += f" Keep {labels[relay]} running until the link is repaired."
         yield Issue(WARNING, "link_relayed", text, remedy, member)
+
+
+def copy_issues(members: Sequence[Observed]) -> Iterator[Issue]:
+    """Warn once about each copy of a member that any of the others has refused."""
+    names = {f"{member.id:x}": member.label for member in members}
+    copies = {copy for member in members if member.report for copy in member.report.copies}
+    for fields in sorted(plain_text(copy, 200).split() for copy in copies):
+        if len(fields) == 3 and fields[0] in names:
+            name, (_, original, copy) = names[fields[0]], fields
+            text = f"{name} runs at {original}, and a copy of it tries to connect from {copy}."
+            remedy = (
+                "Stop the copy, which could lose writes if it took the member's place. Boot clones"
+                " of a member's machine only on an isolated network."
+            )
+            yield Issue(WARNING, "member_copy", text, remedy, name)

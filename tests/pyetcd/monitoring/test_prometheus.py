@@ -101,6 +101,7 @@ CAUSES: dict[str, dict[str, str]] = {
         f"pyetcd_server_memory_bytes{{{OF}}}": "71x60",
         f"pyetcd_server_memory_limit_bytes{{{OF}}}": "100x60",
     },
+    "MemberCopied": {f'pyetcd_network_copied_peers{{{OF},Local="a",Remote="b"}}': "1x60"},
     "DiskStalled": {f"pyetcd_server_disk_stalled{{{OF}}}": "1x60"},
     "DiskFull": {f"etcd_wal_no_space{{{OF}}}": "1x60"},
     "BackupMissing": {

@@ -43,8 +43,8 @@ class Failure(NamedTuple):
 
     @property
     def is_answered(self) -> bool:
-        """Whether a program has accepted the connection."""
-        return self.symptom.value >= Symptom.SILENT.value
+        """Whether a program has sent a response. A mere connection may end at a proxy."""
+        return self.symptom.value >= Symptom.OTHER_PROGRAM.value
 
     @property
     def may_be_delay(self) -> bool:

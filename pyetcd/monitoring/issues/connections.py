@@ -37,8 +37,8 @@ _EXPLANATIONS: Final = {
     ),
     Symptom.CLOSED: (
         "{address} closed the connection from {own} without a response.",
-        "It may reject the certificate or the address of {own}, or differ in its use of TLS, or a"
-        " proxy may listen in its place. The log of {name} gives the reason for a rejection.",
+        "It may have stopped behind a proxy, or reject the certificate or the address of {own}, or"
+        " differ in its use of TLS. Read the log of {name}.",
     ),
     Symptom.OTHER_PROGRAM: (
         "{address} does not respond to {own} like a member ({detail}).",
@@ -110,6 +110,8 @@ def down_issue(
         if failure and failure.symptom is Symptom.UNRESOLVED:
             text = f"{who} is running, but cannot be reached."
             remedy = f"Check its DNS record, and the resolver of {own}."
+        elif failure and failure.symptom is Symptom.CLOSED:
+            remedy = advice
         elif failure:
             remedy = f"Check the firewall, and that {name} has this address and listens on it."
     elif not member.name:
@@ -170,7 +172,7 @@ def _no_report_issue(member: Observed, own: str) -> Issue:
         text = f"{name} is unreachable from here, so it was not checked."
     elif failure is None or failure.may_be_delay:
         text = f"{name} did not report its state in time, so it was not checked."
-        if failure is None or not failure.is_answered:
+        if failure is None or failure.symptom is Symptom.NO_RESPONSE:
             remedy = (
                 "It may be overloaded or short of CPU, or a firewall may drop new connections to"
                 f" its peer port. Read the log of {name}."

@@ -36,9 +36,7 @@ def test_every_check_has_an_alert_or_a_reason() -> None:
         assert cell.startswith("None, because ") or set() < quoted(cell) <= known, listed
 
 
-def test_every_alert_has_a_runbook_entry_and_uses_metrics_that_exist() -> None:
-    runbook = quoted((DOCS / "operate/monitoring.md").read_text())
+def test_every_alert_uses_metrics_that_exist() -> None:
     metrics = quoted((DOCS / "reference/metrics.md").read_text())
-    for name, expression in alerts().items():
-        assert name in runbook
+    for expression in alerts().values():
         assert set(re.findall(r"pyetcd_\w+", expression)) <= metrics

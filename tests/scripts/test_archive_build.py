@@ -5,8 +5,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import trustme
 
-from scripts.archive import BuildError, binaries
+from scripts.archive import BuildError, binaries, certifi
 from scripts.archive.contents import add_command
 from tests.support.platforms import needs_linux
 
@@ -67,3 +68,13 @@ def test_libraries_of_libraries_are_added_or_reported(tmp_path: Path) -> None:
         binaries.add_libraries(tmp_path / "root", tmp_path / "empty")
     binaries.add_libraries(tmp_path / "root", tmp_path)
     assert {path.name for path in module.parent.iterdir()} == {inner.name, outer.name, module.name}
+
+
+@pytest.mark.parametrize("count", [0, 2])
+def test_directory_of_cas_becomes_a_file(tmp_path: Path, monkeypatch, count: int) -> None:
+    for number in range(count):
+        trustme.CA().cert_pem.write_to_path(tmp_path / f"{number:08}.0")
+    monkeypatch.setenv("SSL_CERT_DIR", f"{tmp_path}:{tmp_path}/missing")
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "missing"))
+    content = Path(certifi.where.__wrapped__()).read_text()
+    assert content.count("BEGIN CERTIFICATE") == count

@@ -244,6 +244,7 @@ class RunningMember:
                 locking_commands(),
                 environment.wall_clock or time.time_ns,
                 lambda state: announcing.enter_async_context(open_ports(state, for_clients=False)),
+                bootstrap.DiskGuard(config, storage).check,
             )
             environment.on_stage(lambda: f"{config.name} is looking for its cluster; see its log")
             plan, disk, recovered = await bootstrap.open_log(

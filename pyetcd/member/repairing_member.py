@@ -11,7 +11,9 @@ from collections.abc import Callable
 from typing import Final
 
 import raft
+from pyetcd.base.system.logs import NOTICE
 from pyetcd.config import AUTO, Config
+from pyetcd.member.bootstrap import DataAppeared
 from pyetcd.member.environment import PRODUCTION, Environment
 from pyetcd.member.member import Die, RunningMember, storage_of
 from pyetcd.moved import logger_name
@@ -122,6 +124,10 @@ class RepairingMember:
                     on_removed=self._on_member_removed,
                     environment=self._environment,
                 )
+            except DataAppeared as error:
+                log.log(NOTICE, "%s", error)
+                # The volume may have been mounted over the current directory.
+                self._config = self._config.with_absolute_paths()
             except _OUTDATED:
                 if not self._is_outdated.is_set():
                     raise

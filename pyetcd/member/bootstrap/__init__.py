@@ -6,6 +6,7 @@ with invalid flags has no side effects.
 - `new_cluster.py` and `joining.py` check the flags of a first start against the running members.
 - `auto.py` starts a member that may have lost its data. `founding.py` decides whether it may
   bootstrap a new cluster, and `set_aside.py` moves unusable files out of the way.
+- `missing_disk.py` keeps a deployed member from starting empty while its disk is not mounted.
 - `startup_ports.py` serves the ports in the meantime, and `remote.py` queries the other members.
 - `succession.py` detects that another member or cluster has superseded a running member.
 - `discovery.py`, `discovery_v3.py` and `srv.py` discover members that are not listed in the flags.
@@ -19,6 +20,7 @@ This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.
 
 from pyetcd.backup.evidence import Comparison, NewestBackup, Survivor
 from pyetcd.member.bootstrap.founding import Backups, Hooks
+from pyetcd.member.bootstrap.missing_disk import DataAppeared, DiskGuard
 from pyetcd.member.bootstrap.open_log import first_entries, open_log
 from pyetcd.member.bootstrap.plan import Plan, Start, find_peer_urls, plan
 from pyetcd.member.bootstrap.remote import Network, real_network
@@ -50,5 +52,7 @@ __all__ = [
     "Comparison",
     "Survivor",
     "Hooks",
+    "DiskGuard",
+    "DataAppeared",
     "SuccessionWatch",
 ]

@@ -78,6 +78,7 @@ class AutoStart:
         self._waiting = waiting
         self._random = hooks.random
         self._unusable = unusable
+        self._check_disk = hooks.check_disk
         self._founding = Founding(config, flags, waiting, hooks)
         # Whether the ID may have been used already, because an earlier process generated it.
         self._may_have_run = bool(saved)
@@ -93,6 +94,7 @@ class AutoStart:
 
     async def find(self) -> Identity:
         """Wait for the cluster and return our identity. Raises BootstrapError on a conflict."""
+        self._check_disk(self._waiting)  # The other members rely on the first response.
         async with self._network.open_ports(self._waiting):
             with closing(self._founding):
                 return await self._poll()
@@ -121,6 +123,7 @@ class AutoStart:
         urls |= {url for dialer in self._waiting.dialers for url in dialer.peer_urls}
         urls -= {*self._own.peer_urls}
         findings = await look(sorted(urls), self._network, timeout_seconds=self._look_seconds)
+        self._check_disk(self._waiting)
         clusters = [finding for finding in findings if isinstance(finding, RemoteCluster)]
         if not clusters:
             is_slow = any(

@@ -18,7 +18,7 @@ from pyetcd.base.system import real_time as time
 from pyetcd.base.system.logs import NOTICE
 from pyetcd.config import Config
 from pyetcd.member.bootstrap.remote import Finding
-from pyetcd.member.bootstrap.without_data import Waiting, WithoutData
+from pyetcd.member.bootstrap.without_data import HAS_SERVED, Waiting, WithoutData
 from pyetcd.moved import logger_name
 from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.branches.revision_floor import Revisions
@@ -68,6 +68,8 @@ class Hooks(NamedTuple):
     wall_clock: Callable[[], int] = time.time_ns
     # Serves a status on the peer port, until the running member takes that port over.
     announce: Callable[[Waiting], Awaitable[object]] | None = None
+    # Called before each look at the other members; see `missing_disk.py`.
+    check_disk: Callable[[Waiting], None] = lambda _: None
 
 
 class Founding:
@@ -179,13 +181,14 @@ class Founding:
             {url for other in empty.values() for url in other.dialers} - empty.keys()
         ):
             return f"a member with data runs at {' '.join(silent)}, but is not responding"
+        has_backup = any(page.backup.path for page in pages)
         for page in pages:
             if page.has_unusable_data:
                 return (
                     f"no cluster is responding, and {page.member.name} has data that it cannot"
                     " use; repair it (see pyetcdctl doctor), or restore a backup"
                 )
-            if page.obstacle:
+            if page.obstacle and not (page.obstacle == HAS_SERVED and has_backup):
                 return f"{page.member.name} {page.obstacle}"
         return pages
 

@@ -7,6 +7,7 @@ member may have run before and lost its data.
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import aclosing
 from typing import Final
 
@@ -15,7 +16,7 @@ from pyetcd.config import Config
 from pyetcd.member.bootstrap.advice import already_bootstrapped, how_to_join
 from pyetcd.member.bootstrap.founding import BACKUP_SECONDS, Backups, describe_failed_listing
 from pyetcd.member.bootstrap.remote import Network, RemoteCluster, running_clusters, same_urls
-from pyetcd.member.bootstrap.without_data import Waiting
+from pyetcd.member.bootstrap.without_data import HAS_SERVED, Waiting
 from pyetcd.moved import logger_name
 from pyetcd.protocol.majority import is_majority
 from pyetcd.server.cluster.membership import Member, Membership
@@ -29,7 +30,12 @@ ASK_SECONDS: Final = 1.0
 
 
 async def new_identity(
-    config: Config, cluster: Membership, member: Member, network: Network, backups: Backups | None
+    config: Config,
+    cluster: Membership,
+    member: Member,
+    network: Network,
+    backups: Backups | None,
+    check_disk: Callable[[Waiting], None] = lambda _: None,
 ) -> Identity:
     """Return the identity of a member in a new cluster.
 
@@ -38,8 +44,11 @@ async def new_identity(
     """
     await check_advertised(config, cluster, member, network)
     # Wait only if --if-backups-exist=wait is set explicitly. Otherwise, start empty, as etcd does.
-    if backups and config.if_backups_exist == "wait" and "if-backups-exist" in config.explicit:
-        await _wait_while_backups_exist(config, cluster, member, network, backups)
+    if config.if_backups_exist != "wait" or "if-backups-exist" not in config.explicit:
+        backups = None
+    check_disk(waiting := Waiting(member, cluster.id))
+    if backups or waiting.has_served:
+        await _wait_while_data_may_exist(config, cluster, waiting, network, backups, check_disk)
     else:
         await _is_running(config, cluster, member, network)
     return Identity(
@@ -52,15 +61,24 @@ async def new_identity(
     )
 
 
-async def _wait_while_backups_exist(
-    config: Config, cluster: Membership, member: Member, network: Network, backups: Backups
+async def _wait_while_data_may_exist(
+    config: Config,
+    cluster: Membership,
+    waiting: Waiting,
+    network: Network,
+    backups: Backups | None,
+    check_disk: Callable[[Waiting], None],
 ) -> None:
-    """Return once there are no backups, or the other members have bootstrapped the cluster."""
-    waiting = Waiting(member, cluster.id)
+    """Return once nothing points to earlier data, or the others have bootstrapped the cluster."""
+    member = waiting.member
     waiting.obstacle = "runs with --initial-cluster-state=new; set the same value on all members"
     async with network.open_ports(waiting):
         while True:
-            reason = await _describe_backups(backups)
+            check_disk(waiting)
+            if waiting.has_served:
+                reason = "" if waiting.starts_over else f"it {HAS_SERVED}"
+            else:
+                reason = await _describe_backups(backups) if backups else ""
             # List the backups before checking for a running cluster. In the opposite order, the
             # cluster could start in between, and we would mistake its first backup for an old one.
             if await _is_running(config, cluster, member, network) or not reason:

@@ -67,7 +67,9 @@ async def plan(
         await check_advertised(config, cluster, member, network)
         identity = await AutoStart(config, cluster, member, network, hooks, unusable).find()
     elif config.initial_cluster_state == "new":
-        identity = await new_identity(config, cluster, member, network, hooks.backups)
+        identity = await new_identity(
+            config, cluster, member, network, hooks.backups, hooks.check_disk
+        )
     else:
         identity = await joining_identity(config, cluster, member, network)
     start = Start.JOIN if identity.joined else Start.NEW

@@ -11,6 +11,11 @@ from pyetcd.base.parsers.urls import Urls
 from pyetcd.server.cluster.membership import Member
 
 NO_DATA: Final = "this member has no data and is looking for its cluster"
+# The only obstacle that allows a restore. Earlier releases take it for an ordinary one, and wait.
+HAS_SERVED: Final = (
+    "belongs to a cluster that has served before, so the members' disks may be missing; mount them,"
+    " run pyetcd apply --restore, or to create an empty cluster, run pyetcd apply --start-over"
+)
 
 
 class WithoutData(NamedTuple):
@@ -57,6 +62,9 @@ class Waiting:
         self.backup = NewestBackup()
         self.restores = False
         self.is_creating = False
+        # What `pyetcd apply` has recorded; see `missing_disk.py`
+        self.has_served = False
+        self.starts_over = False
 
     def explain(self) -> str:
         """Return a sentence that says why the member is waiting."""
@@ -64,14 +72,19 @@ class Waiting:
 
     def describe(self) -> WithoutData:
         """Return the description that other members receive from `/members`."""
+        obstacle, backup = self.obstacle, self.backup
+        if self.starts_over:
+            obstacle, backup = "", NewestBackup()
+        elif self.has_served and not obstacle and not backup.path:
+            obstacle = HAS_SERVED
         return WithoutData(
             self.member.peer_urls[0],
             self.member,
             self.flags_id,
             tuple(sorted({url for dialer in self.dialers for url in dialer.peer_urls})),
             has_unusable_data=self.has_unusable_data,
-            obstacle=self.obstacle,
-            backup=self.backup,
+            obstacle=obstacle,
+            backup=backup,
             restores=self.restores,
             is_creating=self.is_creating,
         )
@@ -80,14 +93,15 @@ class Waiting:
         """Return the response body for `/members`."""
         # If this member must not start empty, describe it under the key "held" instead of "member".
         # On seeing a "member" key, a peer running release 1.1 would bootstrap an empty cluster.
-        is_held = self.has_unusable_data or self.obstacle or self.backup.path
+        own = self.describe()
+        is_held = self.has_unusable_data or own.obstacle or own.backup.path
         description = {
             "held" if is_held else "member": self.member.encode(),
             "flags": f"{self.flags_id:x}",
-            "dialers": self.describe().dialers,
+            "dialers": own.dialers,
             "unusable": self.has_unusable_data,
-            "obstacle": self.obstacle,
-            "backup": self.backup,
+            "obstacle": own.obstacle,
+            "backup": own.backup,
             "restores": self.restores,
             "creating": self.is_creating,
         }

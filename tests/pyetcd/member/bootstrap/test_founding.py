@@ -91,6 +91,7 @@ async def test_obstacle_restarts_the_quiet_period() -> None:
         ("flags_id", 1),
         ("has_unusable_data", True),
         ("obstacle", "is listing its backups"),
+        ("has_served", True),
         ("backup", NewestBackup("backup.db")),
         ("dialers", {Dialer(9, (A,)), Dialer(9, (B, C))}),
     ],
@@ -105,6 +106,30 @@ async def test_sign_of_data_on_any_member_restarts_the_quiet_period(side, attrib
         assert not pair.own.is_creating
     assert isinstance(await pair.run(QUIET_SECONDS), str)
     assert isinstance(await pair.run(0.25), Identity)
+
+
+@pytest.mark.parametrize("holder", ["own", "other"])
+@virtual
+async def test_cluster_that_has_served_may_be_restored_by_any_member(holder: str) -> None:
+    backups = FakeBackups("backup.db" if holder == "own" else "")
+    pair = Pair(backups, "restore")
+    pair.own.has_served = pair.other.has_served = True
+    if holder == "other":
+        pair.other.backup, pair.other.restores = NewestBackup("backup.db", "history", 10), True
+        assert (await pair.run(2 * QUIET_SECONDS)).endswith("restores backup.db")
+    else:
+        assert [await pair.run(2 * QUIET_SECONDS)] == backups.restored
+
+
+@virtual
+async def test_starting_over_needs_every_member_and_ignores_the_backups() -> None:
+    backups = FakeBackups("backup.db")
+    pair = Pair(backups)
+    pair.own.has_served = pair.other.has_served = pair.own.starts_over = True
+    assert "disks may be missing" in await pair.run(2 * QUIET_SECONDS)
+    pair.other.starts_over = True
+    assert isinstance(await pair.run(2 * QUIET_SECONDS), Identity)
+    assert not backups.restored
 
 
 @virtual

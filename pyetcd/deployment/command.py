@@ -17,7 +17,7 @@ from pyetcd.deployment.command_line import Parser, run_command
 from pyetcd.deployment.draft import locked
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.git import is_in_git
-from pyetcd.deployment.in_place import is_own_address, is_running
+from pyetcd.deployment.in_place import is_elsewhere, is_own_address, is_running
 from pyetcd.deployment.inventory import certificate_table, describe_gap, describe_predecessors
 from pyetcd.deployment.layout import (
     BALANCER_LIST,
@@ -259,6 +259,8 @@ def _after_create(cluster: ClusterFolder, backups: str, by_hand: bool) -> Iterat
         yield f"{ADMIN}/{SECRET_SETTINGS}." + " Then run `pyetcd init renew`." * by_hand
     elif by_hand or not cluster.is_local:
         yield f"Members save backups to {backups}, which should be on a separate disk."
+    elif is_elsewhere(backups) and not os.path.isdir(backups):
+        yield f"Create the backup directory {backups}, or the members will wait for it."
     if not by_hand:
         yield from _first_step(cluster)
         return

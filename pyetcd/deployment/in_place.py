@@ -57,6 +57,10 @@ def prepare(word: str, flags: list[str], environ: MutableMapping[str, str]) -> C
         backups = config.backups.directory if config.backups else None
         if isinstance(backups, Path) and backups.is_relative_to(folder):
             backups.mkdir(mode=0o700, parents=True, exist_ok=True)
+        elif isinstance(backups, Path) and not backups.exists():
+            warnings.append(
+                f"the backup directory {backups} does not exist; create it, or mount its volume"
+            )
     except InitError as error:
         raise ConfigError(str(error)) from None
     except OSError as error:
@@ -101,6 +105,11 @@ def _read_current(folder: Path) -> tuple[settings.Variables, list[str]] | None:
                     admin = admin_folder(resolved.parent)
                     return members.current(machine), describe_outdated(draft, admin, resolved)
     return None
+
+
+def is_elsewhere(backup_dir: str) -> bool:
+    """Return whether a backup directory is outside the member's folder, so is not created."""
+    return _relocate(BACKUP_DIR, backup_dir, Path("folder")) == backup_dir
 
 
 def is_own_address(host: str) -> bool:

@@ -69,6 +69,18 @@ def test_own_settings_are_read_as_systemd_reads_them(name: str, written: str, us
     assert variables_of("cluster/a")[name] == used.format(CLUSTER.absolute() / "a")
 
 
+def test_missing_backup_directory_outside_the_folder_is_named() -> None:
+    backups = Path("backups").absolute()
+    assert "Create the backup" not in init("a=127.0.0.1", "--dir=other")
+    assert f"Create the backup directory {backups}" in init(
+        "a=127.0.0.1", f"--backup-dir={backups}"
+    )
+    for exists in (False, True):
+        notes = [note.text for note in prepare("cluster/a", [], {}).notes]
+        assert any(f"{backups} does not exist" in text for text in notes) != exists
+        backups.mkdir(exist_ok=True)
+
+
 @pytest.mark.sampled
 def test_member_of_another_machine_is_refused_until_it_has_moved_here() -> None:
     init("a=192.0.2.1")

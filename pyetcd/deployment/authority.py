@@ -230,6 +230,11 @@ def is_generated_authority(certificate: x509.Certificate) -> bool:
     return _is_root(certificate) and bool(_GENERATED_NAME.fullmatch(common_name_of(certificate)))
 
 
+def created_at(certificate: x509.Certificate) -> datetime:
+    """Return when `pyetcd init` has issued a certificate."""
+    return certificate.not_valid_before_utc + _CLOCK_SKEW
+
+
 def has_usual_lifetime(certificate: x509.Certificate) -> bool:
     """Return whether a certificate lasts exactly as long as those from `pyetcd init`."""
     lifetime = certificate.not_valid_after_utc - certificate.not_valid_before_utc

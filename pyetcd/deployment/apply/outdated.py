@@ -1,7 +1,11 @@
 """Keeps an old copy of the administrator's folder from undoing what a later one has applied."""
 
+import json
 from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
 from importlib.resources import files
+
+from cryptography.hazmat.primitives.hashes import SHA256
 
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.changes import SETTINGS_PATH
@@ -9,6 +13,7 @@ from pyetcd.deployment.apply.desired import CREDENTIALS, PROGRAM, UNIT_PATH, Des
 from pyetcd.deployment.apply.remote import Installed
 from pyetcd.deployment.authority import (
     as_bundle,
+    created_at,
     describe_subjects,
     first_certificate,
     hosts_of,
@@ -20,8 +25,9 @@ from pyetcd.deployment.authority import (
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.git import is_in_git
-from pyetcd.deployment.layout import BUNDLES, GENERATED_SETTINGS, ROOT_PASSWORD, UNIT
+from pyetcd.deployment.layout import BUNDLES, CRL, GENERATED_SETTINGS, PEER_CRL, ROOT_PASSWORD, UNIT
 from pyetcd.deployment.machines import Machine
+from pyetcd.deployment.revocation import read_entries
 from pyetcd.protocol.majority import is_majority
 
 
@@ -47,8 +53,15 @@ def require_current(
             f" {pull if is_in_git(admin) else 'use that copy'}. If that copy is lost,"
             f" {_advise(newer[0])}\nWithout that, --take-over works only if it undoes no change."
         )
+    is_uninstalled = not any("ca.pem" in installed.files for installed in found.values())
     for desired in members:
         installed = found.get(desired.machine, Installed())
+        if is_uninstalled and (losses := [*_undone_trust(desired, installed)]):
+            heading = f"{admin} is older than the data of {desired.machine.name}. It would:"
+            raise InitError(
+                "\n  ".join([heading, *losses]) + "\nUse the latest copy of the folder. If that is"
+                " lost, prepare a new one with pyetcd init, for the same names and hosts."
+            )
         losses = [*_retired_authorities(desired, installed)]
         if desired.machine in (*newer, *folder.unread):
             losses += _only_copies(folder, desired, installed)
@@ -89,6 +102,36 @@ def _retired_authorities(desired: Desired, installed: Installed) -> Iterator[str
                 is_earlier = digest(wanted) in earlier and trusts(alone, desired.files[certificate])
             if is_earlier and key not in read_authorities(bundle):
                 yield f"trust {describe_subjects([ca])}, which the member rejects"
+
+
+def _undone_trust(desired: Desired, installed: Installed) -> Iterator[str]:
+    """Compare the folder with the member's own record of its CAs; see `pyetcd/audit/trust.py`."""
+    try:
+        seconds, _, content = installed.text("trust").partition("\n")
+        changed_at = datetime.fromtimestamp(int(seconds), UTC)
+        record = {kind: {*entries} for kind, entries in json.loads(content).items()}
+    except (ValueError, TypeError, AttributeError):
+        return
+    for port, bundle, crl in ("client", "ca.pem", CRL), ("peer", "peer-ca.pem", PEER_CRL):
+        trusted = record.get(f"{port} fingerprint", set())
+        wanted = {
+            ca.fingerprint(SHA256()).hex(): ca
+            for ca in read_authorities(desired.files[bundle]).values()
+        }
+        # A later CA comes from a rotation since then, or from a new folder.
+        if trusted and (
+            retired := [
+                ca
+                for fingerprint, ca in wanted.items()
+                if fingerprint not in trusted
+                if is_generated_authority(ca) and created_at(ca) <= changed_at
+            ]
+        ):
+            yield f"trust {describe_subjects(retired)}, which the member rejects"
+        entries = read_entries(desired.files[crl]) if desired.files[crl] else {}
+        listed = {f"{serial:x}" for serial in entries}
+        if trusted & wanted.keys() and (lost := record.get(f"{port} serial", set()) - listed):
+            yield f"accept revoked {port} certificates, such as the serial number {min(lost)!a}"
 
 
 def _only_copies(folder: ClusterFolder, desired: Desired, installed: Installed) -> Iterator[str]:

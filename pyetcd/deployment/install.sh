@@ -420,7 +420,7 @@ require_restart() {
 # replace FILE TARGET OWNER MODE: replaces the target atomically, since the member may be reading it.
 replace() {
     is_recorded "$folder/$1" "$2" || (umask 077; echo "$(sha256sum < "$folder/$1") $2" >> $record)
-    cmp -s "$folder/$1" "$2" && return
+    cmp -s "$folder/$1" "$2" && [ "$(stat -L -c %U "$2")" = "$3" ] && return
     install -o "$3" -m "$4" "$folder/$1" "$2.new"
     sync "$2.new" $record
     mv "$2.new" "$2"
@@ -523,7 +523,8 @@ uninstall() {
     rmdir $unit.d 2>/dev/null || true
     systemctl daemon-reload
     # Files that others have put there stay. `member` goes last, so that a second attempt works.
-    for file in $member_files initial-cluster previous.tar previous-program outdated-process last-run; do
+    for file in $member_files initial-cluster previous.tar previous-program outdated-process last-run \
+        served mounts; do
         rm -f "/etc/pyetcd/$file" "/etc/pyetcd/$file.new"
     done
     for file in $client_files client-key.pem; do

@@ -269,6 +269,72 @@ def test_uninstalled_cluster_starts_again_with_its_data(deployed: Administrator)
     assert "red" in admin.run("pyetcdctl get color")
 
 
+@pytest.mark.extended
+def test_old_folder_cannot_bring_back_retired_trust_after_an_uninstall(
+    admin: Administrator,
+) -> None:
+    release(admin.home / "first.tar")
+    admin.run("pyetcd init a=10.0.0.1\npyetcd apply --source first.tar\ncp -a cluster oldest")
+    admin.run("pyetcd init rotate\npyetcd apply\npyetcd apply --finish-rotation")
+    admin.run("pyetcd init client ann\ncp -a cluster older\npyetcd init revoke ann\npyetcd apply")
+    admin.run("PYETCDCTL_DIR=cluster/admin pyetcdctl put color red\npyetcd apply --uninstall")
+    assert "which the member rejects" in admin.fail("pyetcd apply --dir oldest")
+    assert "accept revoked client certificates" in admin.fail("pyetcd apply --dir older")
+    assert "Plan:" in admin.run("pyetcd init rotate\npyetcd apply --dry-run")
+    admin.run("pyetcd init --dir new a=10.0.0.1\npyetcd apply --dir new --source first.tar")
+    assert "red" in admin.run("PYETCDCTL_DIR=new/admin pyetcdctl get color")
+
+
+def test_members_without_their_disks_wait_for_them_or_for_the_flag(deployed: Administrator) -> None:
+    """Moving the files stands in for a volume that is not mounted."""
+    admin = deployed
+    unmount = (
+        "systemctl stop pyetcd; mv /var/lib/pyetcd/*.etcd /var/lib/volume;"
+        " rm -rf /var/backups/pyetcd/*"
+    )
+    admin.run("pyetcdctl put color red")
+    assert "still has data on node1" in admin.fail("pyetcd apply --start-over")
+    for starts_over in (False, True):
+        everywhere(admin, unmount)
+        everywhere(admin, "systemctl start --no-block pyetcd")
+        admin.run("until pyetcdctl health 2>&1 | grep -q 'disks may be missing'; do sleep 1; done")
+        if starts_over:
+            admin.run("pyetcd apply --start-over")
+        else:
+            assert "--start-over" in admin.fail("pyetcd apply")
+            everywhere(admin, "cd /var/lib; mv volume/member pyetcd/*.etcd; rm -r volume")
+        admin.run("pyetcdctl health --wait")
+        assert ("red" in admin.run("pyetcdctl get color")) != starts_over
+    assert everywhere(admin, "ls /run | grep -c start-over || true") == ["0"] * 3
+
+
+def test_directories_and_owners_are_repaired_but_a_missing_volume_is_not_replaced(
+    admin: Administrator,
+) -> None:
+    host, backups, apply = HOSTS[0], "/var/volume/backups", "pyetcd apply --allow-downtime"
+    release(admin.home / "first.tar")
+    admin.on(host, "mkdir /var/volume /var/disk; mount --bind /var/disk /var/volume")
+    admin.run(f"pyetcd init a={host} --backup-dir {backups}\npyetcd apply --source first.tar")
+
+    admin.on(host, "chown -R root /etc/pyetcd /var/volume /var/lib/pyetcd/a.etcd/member/snap")
+    process = admin.on(host, PROCESS)
+    output = admin.run("pyetcd apply")
+    for path in "/etc/pyetcd/ca.pem and 8 more files", "/var/lib/pyetcd/a.etcd", backups:
+        assert f"correct the owner of {path};" in output
+    assert admin.on(host, PROCESS) == process
+
+    admin.on(host, f"rm -r {backups}")
+    assert f"create the missing {backups}; restart" in admin.run(apply)
+    admin.on(host, f"until ls {backups}/*.db; do sleep 1; done; umount /var/volume")
+    assert "belongs on /var/volume, which is not mounted" in admin.fail(apply)
+    assert admin.on(host, "ls /var/volume; mount --bind /var/disk /var/volume") == ""
+    assert "There is nothing to change." in admin.run("pyetcd apply")
+
+    admin.run(f"echo ETCD_BACKUP_DIR=/var/other >> cluster/admin/shared.env\n{apply}")
+    admin.on(host, "rm -r /var/other; install -d -o pyetcd /var/other")
+    assert "make /var/other writable for the service; restart" in admin.run(apply)
+
+
 def test_mistyped_address_is_corrected_before_the_cluster_has_formed(
     admin: Administrator, machines: Machines
 ) -> None:

@@ -18,6 +18,7 @@ tunnel.py           carries those requests through SSH
 relay.py            the other end of that tunnel
 health.py           decides whether a change has made the cluster less healthy
 changes.py          compares what a machine has with what the folder wants
+directories.py      finds the directories that need a repair, or whose volume is not mounted
 revocation.py       decides which revocations the machines get now, and which they lack
 drop_ins.py         finds the systemd drop-ins that differ between the machines
 old_clients.py      finds the clients that still use the CA which a rotation drops

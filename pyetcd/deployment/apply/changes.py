@@ -5,6 +5,7 @@ from collections.abc import Container, Iterable, Iterator
 from typing import Final
 
 from pyetcd.deployment import InitError, settings
+from pyetcd.deployment.apply import directories
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired, is_s3
 from pyetcd.deployment.apply.remote import Installed
 from pyetcd.deployment.draft import digest
@@ -50,7 +51,13 @@ def describe(desired: Desired, installed: Installed) -> tuple[str, ...]:
         *["the revocation lists"] * (not lists.isdisjoint(credentials)),
         *(name for name in credentials if name not in (*pem_files, endpoints)),
     ]
-    return (*changes, f"update {', '.join(updates)}") if updates else tuple(changes)
+    changes += [f"update {', '.join(updates)}"] * bool(updates)
+    own_files = {SETTINGS_PATH, *(path for paths in CREDENTIALS.values() for path in paths)}
+    if foreign := sorted(own_files.intersection(installed.text("foreign-files").splitlines())):
+        more = f" and {len(foreign) - 1} more files" * (len(foreign) > 1)
+        changes.append(f"correct the owner of {foreign[0]}{more}")
+    changes += map(directories.describe_repair, directories.find_repairs(desired, installed))
+    return tuple(changes)
 
 
 def needs_build(desired: Desired, installed: Installed) -> bool:
@@ -63,6 +70,7 @@ def needs_restart(desired: Desired, installed: Installed) -> bool:
         needs_build(desired, installed)
         or installed.is_outdated
         or _has_new_unit(desired, installed)
+        or any(found.state != "foreign" for found in directories.find_repairs(desired, installed))
         or any(name != MEMBER_LIST for name in changed_variables(desired, installed))
     )
 
@@ -116,6 +124,8 @@ def remarks(
     if installed.is_edited(UNIT_PATH) and not _has_unit(desired, installed):
         name = desired.machine.name
         yield f"{name} keeps its edited {UNIT_PATH}; delete it to get the current one."
+    for problem, _ in directories.describe_unmounted(desired, installed):
+        yield f"Warning: on {desired.machine.name}, {problem}."
     if not installed.has_data or SETTINGS not in installed.files:
         return
     if not sets_password and ROOT_PASSWORD in _changed_credentials(desired, installed):

@@ -37,6 +37,9 @@ usage: pyetcd apply [--source PATH]
        replace the cluster's data with the members' backups, or those in LOCATION,
        which is a file or directory on your own machine, or an S3 URL
 
+       pyetcd apply --start-over
+       create a new, empty cluster on machines that have lost all their data
+
        pyetcd apply --uninstall
        remove the service, the program and the keys, but not the data or backups
 
@@ -76,7 +79,7 @@ def main(arguments: Sequence[str]) -> int:
 def _run(arguments: Sequence[str]) -> None:
     flags = _parse(arguments)
     backup = None if flags.restore is None else _backup(flags)
-    options = Options(flags.timeout, flags.allow_downtime, flags.ignore_health)
+    options = Options(flags.timeout, flags.allow_downtime, flags.ignore_health, flags.start_over)
     path = find_cluster(flags.dir)
     with locked(path):
         folder = ClusterFolder(path, adopts_edits=True)
@@ -95,7 +98,13 @@ def _run(arguments: Sequence[str]) -> None:
         desired = read_desired(folder)
         if not flags.uninstall:
             check_folder(folder, desired)
-        connections = Connections(folder, _say, flags.timeout, takes_over=flags.take_over)
+        connections = Connections(
+            folder,
+            _say,
+            flags.timeout,
+            takes_over=flags.take_over,
+            needs_volumes=not flags.uninstall,
+        )
         with connections:
             run = Run(folder, desired, connections, options, _say, partial(_confirm, flags))
             try:
@@ -114,6 +123,8 @@ def _perform(
             run.restore(backup)
         elif flags.uninstall:
             run.uninstall()
+        elif flags.start_over:
+            run.start_over()
         elif flags.finish_rotation:
             run.finish_rotation()
         else:
@@ -139,6 +150,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
         parser.add_argument(switch, action="store_true")
     modes = parser.add_mutually_exclusive_group()
     modes.add_argument("--finish-rotation", action="store_true")
+    modes.add_argument("--start-over", action="store_true")
     modes.add_argument("--uninstall", action="store_true")
     modes.add_argument("--restore", nargs="*")
     parser.add_argument("--at")

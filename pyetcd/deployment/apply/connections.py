@@ -5,7 +5,9 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Self
 
+from pyetcd.config.served import cluster_line
 from pyetcd.deployment import InitError
+from pyetcd.deployment.apply import directories
 from pyetcd.deployment.apply.changes import SETTINGS_PATH, edits, installed_variables
 from pyetcd.deployment.apply.cluster import Cluster
 from pyetcd.deployment.apply.desired import UNIT_PATH, Desired, read_desired
@@ -18,7 +20,7 @@ from pyetcd.deployment.apply.tunnel import Routes
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.layout import IDENTITY, SETTINGS
 from pyetcd.deployment.machines import PEER_PORT, Machine, parse_machines
-from pyetcd.deployment.settings import MEMBER_LIST
+from pyetcd.deployment.settings import MEMBER_LIST, TOKEN
 
 # How long members that have had a quorum get to elect a leader, before they count as having none
 _ELECTION_SECONDS: Final = 15.0
@@ -34,11 +36,13 @@ class Connections:
         timeout_seconds: float,
         *,
         takes_over: bool = False,
+        needs_volumes: bool = True,
     ) -> None:
         self._folder = folder
         self._say = say
         self._timeout_seconds = timeout_seconds
         self.takes_over = takes_over
+        self._needs_volumes = needs_volumes
         self._run_id = secrets.token_hex(8)
         known = parse_machines(folder.state.machines) if folder.state.machines else []
         self.former = [machine for machine in known if machine not in folder.machines]
@@ -75,6 +79,8 @@ class Connections:
             # The edits may name another data directory.
             desired = read_desired(folder)
             installed = self._inspect(desired)
+        if self._needs_volumes:
+            self._exclude_unmounted(desired, installed)
         homes = {machine.client_url: machine for machine in self.former}
         homes |= {member.client_url: member.machine for member in desired}
         remotes = {url: self.remotes[home] for url, home in homes.items() if home in self.remotes}
@@ -103,6 +109,33 @@ class Connections:
                 # Moving a member off a full disk needs no space there.
                 if machine not in self.former:
                     self.exclude(error)
+        # Before any member starts, because uninstalling removes the record.
+        self.record(survey.desired)
+
+    def record(self, members: list[Desired]) -> None:
+        """Once the cluster has served, record that on the machines, and which volumes it uses."""
+        for desired in members if self._folder.state.has_served else ():
+            machine = desired.machine
+            if machine in self.faulty or (installed := self.found.get(machine)) is None:
+                continue
+            # The member keeps its earlier token until it restarts, or if a change is reverted.
+            lines = [*installed.text("served").split(), cluster_line(desired.value(TOKEN))]
+            facts = {
+                "served": "\n".join(dict.fromkeys(lines)),
+                directories.MOUNTS: directories.record_mounts(desired, installed),
+            }
+            facts = {name: text for name, text in facts.items() if text != installed.text(name)}
+            if not facts:
+                continue
+            try:
+                self.remotes[machine].run(
+                    "record", *(word for fact in facts.items() for word in fact)
+                )
+            except StepFailed as error:
+                self.exclude(error)
+            else:
+                written = {name: text.encode() for name, text in facts.items()}
+                self.found[machine] = installed._replace(files={**installed.files, **written})
 
     def find_revocations(self, survey: Survey) -> dict[Machine, dict[str, bytes]]:
         """Return the revocation lists that each machine lacks, and may be able to store."""
@@ -206,11 +239,11 @@ class Connections:
             raise InitError(f"{machine.host} is another member's machine; each needs its own")
 
     def _inspect(self, desired: list[Desired]) -> dict[Machine, Installed]:
-        data_dirs = {member.machine: member.data_dir for member in desired}
+        paths = {member.machine: directories.paths_of(member.variables) for member in desired}
 
         def inspect(remote: Remote) -> Installed | None:
             try:
-                return remote.status(data_dirs.get(remote.machine, ""))
+                return remote.status(*paths.get(remote.machine, ("",)))
             except StepFailed as error:
                 self.exclude(error)
                 return None
@@ -234,6 +267,14 @@ class Connections:
                 self.exclude(StepFailed(f"systemd does not respond on {machine.host}", machine))
         require_current(self._folder, desired, self.found, takes_over=self.takes_over)
         return found
+
+    def _exclude_unmounted(self, members: list[Desired], found: dict[Machine, Installed]) -> None:
+        for desired in members:
+            installed = found.get(desired.machine, Installed())
+            for problem, is_blocking in directories.describe_unmounted(desired, installed):
+                if is_blocking:
+                    self.exclude(StepFailed(problem, desired.machine))
+                    found.pop(desired.machine, None)
 
     def _adopt_unread(self, found: dict[Machine, Installed]) -> bool:
         """Keep the settings of machines that a rebuild could not read. Return if there are any."""

@@ -372,6 +372,6 @@ def _check_data(survey: Survey) -> None:
     if names := ", ".join(machine.name for machine in survey.unreachable):
         raise InitError(f"only {names} may still have the cluster's data; check that ssh works")
     raise InitError(
-        "this cluster has run before, but no listed machine has its data; pass --restore to restore"
-        " a backup, or use pyetcd init to prepare a new cluster"
+        "this cluster has run before, but no listed machine has its data; mount any missing disks,"
+        " pass --restore to restore a backup, or pass --start-over to create an empty cluster"
     )

@@ -45,6 +45,9 @@ _MINUTE: Final = 60.0
 # What each step does, for error messages, and its time limit in minutes
 _STEPS: Final = {
     "claim": ("recording this run", 1),
+    "record": ("recording the state of the cluster", 1),
+    "start_over": ("allowing an empty cluster", 1),
+    "take_back": ("correcting the owners", 5),
     "revoke": ("installing the revocation lists", 1),
     "prepare": ("preparing the program and the settings", 60),
     "try_backups": ("testing the backup location", 2),
@@ -275,8 +278,8 @@ class Remote:
         reports = self.run("reach", str(PEER_PORT), *(str(other.host) for other in others))
         return {host: _printable(reason) for host, reason in reports.items()}
 
-    def status(self, data_dir: str) -> Installed:
-        reports = self.run("status", data_dir)
+    def status(self, data_dir: str, wal_dir: str = "", backup_dir: str = "") -> Installed:
+        reports = self.run("status", data_dir, wal_dir, backup_dir)
         lines = reports["digests"].decode(errors="replace").splitlines()
         version = re.search(rb"pyetcd Version: (.*)", reports["version"])
         return Installed(

@@ -10,8 +10,9 @@ from textwrap import wrap
 from typing import Final, NamedTuple
 
 from pyetcd.config.security import IN_MEMORY
+from pyetcd.config.served import cluster_line
 from pyetcd.deployment import InitError
-from pyetcd.deployment.apply import changes, membership
+from pyetcd.deployment.apply import changes, directories, membership
 from pyetcd.deployment.apply.cluster import Cluster, Probe, View
 from pyetcd.deployment.apply.desired import script_for
 from pyetcd.deployment.apply.health import Health, Issue, find_regressions
@@ -29,6 +30,7 @@ from pyetcd.deployment.apply.remote import TIMEOUT_SECONDS, Remote, StepFailed, 
 from pyetcd.deployment.apply.space import WORK, Space
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import Machine
+from pyetcd.deployment.settings import TOKEN
 
 _ADVICE: Final = (
     "Correct the machine, the folder or the --source, and run this again."
@@ -44,6 +46,7 @@ class Options(NamedTuple):
     timeout_seconds: float = TIMEOUT_SECONDS
     allow_downtime: bool = False
     ignore_health: bool = False
+    starts_over: bool = False
 
 
 class Rollout:
@@ -68,12 +71,15 @@ class Rollout:
         self._monitor = Monitor(cluster, options.timeout_seconds, say)
         self._allow_downtime = options.allow_downtime
         self._ignore_health = options.ignore_health
+        self._starts_over = options.starts_over
         self.say = say
         self._desired = {desired.machine: desired for desired in survey.desired}
 
     def execute(self, steps: list[Step]) -> None:
         self.prepare([step for step in steps if step.installs])
         if not self.survey.view.is_serving:
+            for machine, desired in self._desired.items() if self._starts_over else ():
+                self.remotes[machine].run("start_over", cluster_line(desired.value(TOKEN)))
             self._start_cluster(steps)
             return
         for step in steps:
@@ -106,6 +112,10 @@ class Rollout:
         def prepare_one(step: Step) -> None:
             desired = self._desired[step.machine]
             self.say(f"Preparing {step.machine.name}")
+            # install.sh creates missing directories, but never takes over an existing one.
+            repairs = directories.find_repairs(desired, self.survey.installed[step.machine])
+            if foreign := [found.path for found in repairs if found.state == "foreign"]:
+                self.remotes[step.machine].run("take_back", *foreign)
             upload = in_folder("member", desired.files)
             upload["settings.json"] = json.dumps(desired.environment).encode()
             upload["check_settings.py"] = (files(__package__) / "check_settings.py").read_bytes()

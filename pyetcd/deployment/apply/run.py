@@ -33,6 +33,10 @@ _NO_AUTHENTICATION: Final = (
     "Warning: authentication is disabled in the restored data, so every client certificate now has"
     " full access. Create root and the other users, and run `pyetcdctl auth enable`."
 )
+_STARTING_OVER: Final = (
+    "This creates a new cluster without any keys, and with root as its only user. It ignores any"
+    " backups, and any disks that are not mounted.\n"
+)
 # How long new members get to find each other and to save their first backups
 _WARM_UP_SECONDS: Final = 15.0
 
@@ -71,8 +75,23 @@ class Run:
 
     def apply(self) -> None:
         """Make the machines match the folder."""
+        self._apply(self._survey())
+
+    def start_over(self) -> None:
+        """Create an empty cluster on machines that have no data. This deletes nothing."""
         survey = self._survey()
-        self._converge(survey, password.describe(self._folder) + grants.describe(self._folder))
+        self._connections.require_all("the cluster may still have data")
+        holders = [machine for machine, found in survey.installed.items() if found.has_data]
+        if holders or survey.view.probes:
+            raise InitError(
+                f"the cluster still has data on {names_of(holders) or 'a running member'}; omit"
+                " --start-over to keep it, or stop the members and move their data directories away"
+            )
+        self._apply(survey._replace(has_served=False), _STARTING_OVER)
+
+    def _apply(self, survey: Survey, warning: str = "") -> None:
+        warning += password.describe(self._folder) + grants.describe(self._folder)
+        self._converge(survey, warning)
         password.replace(self._folder, self._connections.cluster, self._say)
         grants.make(self._folder, self._connections.cluster, self._say)
         self._finish(survey)
@@ -274,6 +293,8 @@ class Run:
             connections.exclude(error)
         result = self._survey()
         if len(connections.faulty) > faults:
+            if self._options.starts_over:
+                connections.require_all("no cluster was created")
             self._converge(result, is_announced=True)
             return
         # Only a cluster with a quorum tells who its members are.
@@ -330,6 +351,7 @@ class Run:
         folder, connections = self._folder, self._connections
         view = connections.cluster.view()
         folder.state.has_served |= view.is_serving
+        connections.record(survey.desired)
         for machine in connections.former:
             if machine not in connections.faulty and is_abandoned(
                 machine, survey._replace(view=view)

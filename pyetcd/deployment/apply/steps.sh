@@ -22,6 +22,8 @@ lock=/run/pyetcd-apply.lock
 work=/var/lib/pyetcd-apply
 # What a restore has fetched and created. It is deleted at the latest when the lock is released.
 restoring=$work.restore
+# Lets the members create an empty cluster. It is deleted when the lock is released.
+starting_over=/run/pyetcd-start-over
 
 fail() { echo "$*" >&2; exit 1; }
 
@@ -61,16 +63,19 @@ hold() {
     exec 8>>$lock
     flock -w 3 8 || { echo busy | report lock; exit; }
     echo "$run" > $lock
+    rm -f $starting_over
     rm -rf $restoring || true
     echo held | report lock
     while [ "$(timeout 120 head -n 1 8>&-)" ]; do :; done
     : > $lock
+    rm -f $starting_over
     rm -rf $restoring
 }
 
-# status DATA_DIR
+# status DATA_DIR WAL_DIR BACKUP_DIR
 status() {
     for file in member last-run outdated-process generated.env installed.sha256 root-password \
+        served mounts \
         ca.pem peer-ca.pem server.pem server-key.pem peer.pem peer-key.pem crl.pem peer-crl.pem; do
         report_file $file /etc/pyetcd/$file
     done
@@ -84,8 +89,44 @@ status() {
     report_file release $program/release
     $program/bin/pyetcd --version 2>/dev/null | report version
     [ ! -e "$1/member" ] || echo | report data
+    # The CAs and revocations that the member has last had, which outlast an uninstallation
+    trust=$1/member/audited-trust.json
+    [ ! -f "$trust" ] || { stat -c %Y "$trust"; cat "$trust"; } | report trust
+    {
+        find -H /etc/pyetcd/*.pem /etc/pyetcd/root-password -maxdepth 0 ! -user pyetcd
+        find -H /etc/pyetcd/client/* $settings -maxdepth 0 ! -user root
+    } 2>/dev/null | report foreign-files
+    findmnt --fstab --raw --noheadings --output TARGET 2>/dev/null | report fstab
     # A machine whose systemd hangs can still get the revocation lists.
-    service || true
+    pid=0
+    ! service || pid=$(property MainPID) || true
+    directory data "$1" "$1/member"
+    directory wal "${2-}" "${2-}"
+    directory backups "${3-}"
+}
+
+# directory NAME PATH [TREE]: reports the state of a directory; see directories.py. All files in TREE
+# must belong to the member. The time limit is for network file systems.
+directory() {
+    [ "$2" ] || return 0
+    timeout -s KILL 10 sh -c '
+        resolved=$(realpath -m "$1") existing=$resolved state=ok
+        while [ ! -e "$existing" ]; do existing=$(dirname "$existing"); done
+        if [ ! -e "$1" ]; then
+            [ "$(ls -A "$(dirname "$resolved")")" ] && state=missing || state=nowhere
+        # An edited unit may run the member as another user.
+        elif ! user=$(id -u pyetcd) || grep -s ^Uid: "/proc/$3/status" | grep -qvw "$user"; then
+            :
+        elif [ "$(stat -L -c %U "$1")" != pyetcd ] && ! runuser -u pyetcd -- test -w "$1" ||
+            [ "$(find -H "$2" \( -name lost+found -o -name set-aside \) -prune -o \
+                ! -user pyetcd -print -quit)" ]; then
+            state=foreign
+        # systemd makes a directory writable only if it exists when the service starts.
+        elif [ -w "$1" ] && [ -e "/proc/$3/root$resolved" ] && [ ! -w "/proc/$3/root$resolved" ]; then
+            state=read-only
+        fi
+        printf "%s\n" "$resolved" "$(findmnt -n -o TARGET -T "$existing" | tail -n 1)" $state
+    ' - "$2" "${3-}" "$pid" 2>/dev/null | report "$1-directory"
 }
 
 service() {
@@ -151,6 +192,27 @@ claim() {
     sync /etc/pyetcd
 }
 
+# record NAME CONTENT...: saves facts about this machine.
+record() {
+    (umask 022; mkdir -p /etc/pyetcd)
+    while [ $# != 0 ]; do
+        printf '%s\n' "$2" > "/etc/pyetcd/$1.new"
+        chmod 644 "/etc/pyetcd/$1.new"
+        sync "/etc/pyetcd/$1.new"
+        mv "/etc/pyetcd/$1.new" "/etc/pyetcd/$1"
+        shift 2
+    done
+    sync /etc/pyetcd
+}
+
+# start_over LINE
+start_over() { (umask 022; echo "$1" > $starting_over); }
+
+# take_back DIRECTORY...: gives the member its directories, and the files in them.
+take_back() {
+    for directory; do chown -R -h -P pyetcd:pyetcd "$(realpath "$directory")"; done
+}
+
 # revoke NAME CONTENT...: installs revocation lists, which needs neither systemd nor space in /var.
 revoke() {
     while [ $# != 0 ]; do
@@ -194,6 +256,7 @@ activate() {
         for path in $settings $unit $unit.d/backups.conf /etc/pyetcd/* /etc/pyetcd/client/*; do
             case $path in
             *.new | */previous* | */last-run | */outdated-process | */installed.sha256) ;;
+            */served | */mounts) ;;
             # Any other directory may hold data, which must never be reverted.
             *) [ ! -f "$path" ] || echo "${path#/}" ;;
             esac

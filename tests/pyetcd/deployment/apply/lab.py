@@ -319,8 +319,9 @@ class _Remote:
     def close(self) -> None:
         if self._holds:
             del self._lab.locks[id(self._host)]
+            self._host.starts_over = False
 
-    def status(self, data_dir: str) -> Installed:
+    def status(self, data_dir: str, *_others: str) -> Installed:
         return self._connect("status").status(data_dir)
 
     def service(self) -> Service:
@@ -395,6 +396,12 @@ class _Remote:
         match step:
             case "claim":
                 host.claim(self._run_id, *arguments)
+            case "record":
+                host.facts = host.facts | dict(zip(arguments[::2], arguments[1::2], strict=True))
+            case "start_over":
+                host.starts_over = True
+            case "take_back":
+                host.reports = {}
             case "revoke":
                 lists = zip(arguments[::2], arguments[1::2], strict=True)
                 host.files = host.files | {ETC + name: text.encode() for name, text in lists}

@@ -120,6 +120,10 @@ class Host:
     files: dict[str, bytes] = field(default_factory=dict)
     last_run: str = ""
     outdated_process: str | None = None
+    # The files of the step `record`, and further reports of the step `status`, by name
+    facts: dict[str, str] = field(default_factory=dict)
+    reports: dict[str, str] = field(default_factory=dict)
+    starts_over: bool = False
     # The unit as install.sh has written it
     recorded_unit: bytes = b""
     # The lines of installed.sha256 for the bundles of CAs
@@ -175,6 +179,7 @@ class Host:
         files["outdated-process"] = (self.outdated_process or "").encode()
         recorded = (f"{digest(self.recorded_unit)}  - {UNIT_PATH}", *self.recorded_bundles)
         files["installed.sha256"] = "\n".join(recorded).encode()
+        files |= {name: text.encode() for name, text in (self.facts | self.reports).items()}
         files["release"] = self.program.release.encode()
         return Installed(
             files,
@@ -250,6 +255,7 @@ class Host:
     def uninstall(self) -> None:
         self.stop()
         self.files, self.program, self.last_run = {}, Program(), ""
+        self.facts = {}
         self.previous = self.prepared = self.outdated_process = None
 
     def move_data_aside(self, data_dir: str) -> None:
@@ -487,7 +493,8 @@ class World:
                 if other.is_started and not running_host.own_data and other.peer_url in listed
             ]
             if len(empty) == listed.count("=") and not any(
-                empty_host.has_backups for empty_host, _ in empty
+                (other.has_backups or "served" in other.facts) and not other.starts_over
+                for other, _ in empty
             ):
                 data = self.new_cluster(listed)
                 for empty_host, variables in empty:

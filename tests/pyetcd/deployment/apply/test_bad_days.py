@@ -82,7 +82,7 @@ def test_no_member_is_changed_without_a_verdict(lab: Lab, command: str, answered
     lab.lost_verdicts = chain([False] * answered, repeat(True))
     result = lab.fail("--allow-downtime")
     assert "pass --ignore-health" in result.output
-    assert {event.split()[0] for event in result.events} <= {"claim", "revoke", "prepare"}
+    assert {event.split()[0] for event in result.events} <= {"claim", "record", "revoke", "prepare"}
     lab.apply("--allow-downtime --ignore-health")
     lab.check_converged()
 

@@ -1,7 +1,12 @@
 """No flag lets an old copy of the folder undo what a later one has applied."""
 
-import pytest
+import json
+import time
 
+import pytest
+from cryptography.hazmat.primitives.hashes import SHA256
+
+from pyetcd.deployment.authority import parse_certificates
 from tests.pyetcd.deployment import company
 from tests.pyetcd.deployment.apply.lab import Lab, source
 from tests.pyetcd.deployment.apply.model import ADMIN
@@ -91,3 +96,23 @@ def test_taking_over_gives_a_revoked_client_no_new_certificate(lab: Lab) -> None
     lab.load_folder(old)
     assert "app has been revoked" in lab.apply("--take-over").output
     assert not (ADMIN.parent / "clients/app").exists()
+
+
+@pytest.mark.parametrize(
+    ("ca", "age_seconds", "serials", "loss"),
+    [
+        ("own", 0, {}, ""),
+        ("other", 0, {}, "which the member rejects"),
+        ("other", 86400 * 7, {"ab": ""}, ""),
+        ("own", 0, {"ab": ""}, "accept revoked client certificates"),
+        ("own", 0, 7, ""),
+    ],
+)
+def test_data_remembers_its_trust_after_an_uninstall(lab: Lab, ca, age_seconds, serials, loss):
+    lab.deploy()
+    own = parse_certificates((ADMIN / "ca.pem").read_bytes())[0].fingerprint(SHA256()).hex()
+    record = {"client fingerprint": {own if ca == "own" else "00": ""}, "client serial": serials}
+    lab.world.host(2).reports = {"trust": f"{int(time.time()) - age_seconds}\n{json.dumps(record)}"}
+    lab.apply()  # The installed files are better evidence.
+    lab.apply("--uninstall")
+    assert loss in (lab.refuse() if loss else lab.apply().output)

@@ -1,0 +1,116 @@
+"""A cluster that has served never starts empty, and no directory replaces a missing volume."""
+
+import shutil
+
+import pytest
+
+from tests.pyetcd.deployment.apply.lab import Lab
+
+pytestmark = pytest.mark.slow
+
+BACKUPS = "/var/backups/pyetcd"
+
+
+def lose_disks(lab: Lab, *numbers: int) -> None:
+    lab.power_off(*numbers)
+    for host in map(lab.world.host, numbers):
+        host.data, host.has_backups = {}, False
+    lab.power_on(*numbers)
+
+
+def report(lab: Lab, state: str, mount: str = "/", path: str = BACKUPS, **others: str) -> None:
+    lab.world.host(2).reports = {"backups-directory": f"{path}\n{mount}\n{state}", **others}
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_only_the_flag_creates_an_empty_cluster_and_only_once(lab: Lab, size: int) -> None:
+    lab.deploy(size)
+    for _ in range(2):
+        lose_disks(lab, *range(1, size + 1))
+        assert not lab.world.quorum()
+        assert "pass --start-over" in lab.refuse(unless="--take-over")
+        assert "without any keys" in lab.apply("--start-over").output
+        lab.check_converged()
+
+
+@pytest.mark.parametrize("survivor", ["has data", "is off"])
+def test_flag_is_refused_while_data_may_remain(lab: Lab, survivor: str) -> None:
+    lab.deploy()
+    lab.power_off(3)
+    lose_disks(lab, 1, 2)
+    if survivor == "has data":
+        lab.power_on(3)
+    assert "node3" in lab.refuse("--start-over").splitlines()[-1]
+
+
+def test_existing_cluster_is_marked_without_a_restart_unless_it_is_a_dry_run(lab: Lab) -> None:
+    lab.deploy()
+    for host in lab.world.hosts.values():
+        host.facts = {}
+    assert lab.apply("--dry-run").events == []
+    assert lab.apply().events == ["record node1", "record node2", "record node3"]
+    lab.check_idle()
+
+
+def test_reinstalled_members_are_marked_before_they_start(lab: Lab) -> None:
+    lab.deploy()
+    lab.set("ETCD_IF_BACKUPS_EXIST=restore")
+    lab.apply("--uninstall")
+    lose_disks(lab, 1, 2, 3)
+    lab.fail("--timeout=20s")
+    assert not lab.world.quorum()
+
+
+def test_rebuilt_folder_knows_that_the_cluster_has_served(lab: Lab) -> None:
+    lab.deploy()
+    shutil.rmtree("cluster")
+    lab.init("rebuild-folder 10.0.0.1")
+    lose_disks(lab, 1, 2, 3)
+    assert "pass --start-over" in lab.fail().output
+
+
+@pytest.mark.parametrize("state", ["missing", "nowhere", "foreign"])
+@pytest.mark.parametrize("evidence", ["record", "fstab"])
+def test_machine_is_left_alone_until_its_volume_is_back(lab: Lab, state, evidence) -> None:
+    lab.deploy()
+    if evidence == "record":
+        report(lab, "ok", "/var/backups")
+        lab.apply()
+    others = {"fstab": "/\nnone\n/var/backups"} if evidence == "fstab" else {}
+    report(lab, state, "/var", **others)
+    lab.set("ETCD_MAX_WALS=7")
+    result = lab.fail()
+    assert f"{BACKUPS} belongs on /var/backups, which is not mounted" in result.output
+    assert not [event for event in result.events if "node2" in event]
+    report(lab, "ok", "/var/backups", **others)
+    assert "not mounted" not in lab.apply().output
+    lab.check_converged()
+
+
+def test_usable_directory_without_its_volume_is_only_a_warning_that_stays(lab: Lab) -> None:
+    lab.deploy()
+    report(lab, "ok", BACKUPS)
+    lab.apply()
+    report(lab, "ok")
+    for _ in range(2):
+        assert f"Warning: on node2, {BACKUPS} belongs on {BACKUPS}" in lab.apply().output
+    report(lab, "missing")
+    lab.apply("--uninstall")
+
+
+@pytest.mark.parametrize(("state", "is_created"), [("missing", True), ("nowhere", False)])
+def test_without_a_record_an_empty_parent_may_be_a_mount_point(lab: Lab, state, is_created) -> None:
+    lab.deploy()
+    lab.set("ETCD_BACKUP_DIR=/mnt/a/b")
+    lab.apply()
+    report(lab, state, path="/mnt/a/b", fstab="/mnt/a/bc\n/mnt/other")
+    output = lab.run("--dry-run").output
+    assert ("create the missing /mnt/a/b; restart the member" in output) == is_created
+    assert ("perhaps because its volume is too" in output) != is_created
+
+
+def test_new_directory_of_someone_else_is_not_taken_over(lab: Lab) -> None:
+    lab.deploy()
+    lab.set("ETCD_BACKUP_DIR=/srv")
+    report(lab, "foreign", path="/srv")
+    assert "correct the owner" not in lab.run("--dry-run").output

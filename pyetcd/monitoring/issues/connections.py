@@ -36,9 +36,9 @@ _EXPLANATIONS: Final = {
         " log of {name}: if it reports timeouts too, but no shortage of CPU, check the MTU.",
     ),
     Symptom.CLOSED: (
-        "{address} closed the connection from {own} without a response.",
-        "It may have stopped behind a proxy, or reject the certificate or the address of {own}, or"
-        " differ in its use of TLS. Read the log of {name}.",
+        "{address} closed the connection from {own}.",
+        "It may have stopped behind a proxy, or reject the TLS settings or the address of {own}."
+        " Read its log.",
     ),
     Symptom.OTHER_PROGRAM: (
         "{address} does not respond to {own} like a member ({detail}).",

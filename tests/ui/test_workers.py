@@ -69,6 +69,10 @@ def test_state_follows_changes_rejections_and_deletions(etcd, page):
     expect_texts(page, ".workers[data-state=waiting] p", lines)
     assert not page.locator("tr.rejected").count()
 
+    # This revision is from before a restore.
+    report(etcd, {"c:3": {"revision": new + 1000, "keys": 2}})
+    page.get_by_text("3 workers have not received it yet").wait_for()
+
 
 def test_subfolder_shows_many_workers_in_groups_until_their_lease_is_revoked(etcd, page):
     used = write_settings(etcd)

@@ -117,7 +117,9 @@ async def read_states(cluster: ClusterClient, folder: bytes, since: int = 0) -> 
             workers.append(Worker(kv.key, name, State.UNREADABLE))
             continue
         received, reason = report.rejected or (report.used, None)
-        if received.includes(stored) or 0 < since <= received.revision:
+        # A report on a later revision than its own describes the history before a restore.
+        is_possible = received.revision < kv.mod_revision
+        if is_possible and (received.includes(stored) or 0 < since <= received.revision):
             # After a deletion, only the workers know the revision of the last change.
             revision = max(revision, received.revision)
             state = State.CURRENT if reason is None else State.REJECTED

@@ -39,7 +39,11 @@ export async function readWorkers(folder, known, signal) {
     // The values are only read again if a report has been written or removed.
     const version = leased(kvs).map(({ key, mod_revision: revision }) => key + revision).join();
     const readReports = async () => leased((await range(reportsOf(prefix), { limit: MAX_REPORTS })).kvs).map(parse);
-    const parse = ({ key, value }) => ({ name: nameOf(atob(key).slice(reportsOf(prefix).length)), ...parseReport(value) });
+    const parse = ({ key, value, mod_revision: written }) => ({
+      name: nameOf(atob(key).slice(reportsOf(prefix).length)),
+      written: Number(written),
+      ...parseReport(value),
+    });
     const reports = version === known?.version ? known.reports : await readReports();
     if (!reports.length) return null;
     // Read last, so that a change in between makes the workers seem behind rather than up to date.
@@ -87,16 +91,20 @@ function parseReport(value = "") {
 
 // `settings` has the highest revision and the number of the stored keys. A deletion only shows in their number.
 function judge(reports, settings) {
-  const isCurrent = (pair) => pair?.revision >= settings.revision && pair.keys === settings.keys;
-  const outcomeOf = ({ used, rejected }) => {
-    if (!used) return "unreadable";
-    if (isCurrent(rejected)) return "rejecting";
-    return isCurrent(used) && !rejected ? "using" : "behind";
+  const received = ({ used, rejected }) => rejected ?? used;
+  const isCurrent = (report) => {
+    const { revision, keys } = received(report) ?? {};
+    // A report on a later revision than its own describes the history before a restore.
+    return revision >= settings.revision && revision < report.written && keys === settings.keys;
+  };
+  const outcomeOf = (report) => {
+    if (!report.used) return "unreadable";
+    return !isCurrent(report) ? "behind" : report.rejected ? "rejecting" : "using";
   };
   const { using = [], rejecting = [], behind = [], unreadable = [] } = Object.groupBy(reports, outcomeOf);
   const toWorker = ({ name, used }) => ({ name, revision: used?.revision });
   const byReason = Map.groupBy(rejecting, ({ rejected }) => JSON.stringify(rejected.reason));
-  const current = reports.flatMap(({ used, rejected }) => [used, rejected]).filter(isCurrent);
+  const current = reports.filter(isCurrent).map(received);
   return {
     revision: Math.max(settings.revision, ...current.map(({ revision }) => revision)),
     total: reports.length,

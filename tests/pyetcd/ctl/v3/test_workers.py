@@ -162,6 +162,11 @@ def test_worker_that_disappears_is_named(etcd, report, load):
     assert "Warning: a:1 has stopped reporting" in err
 
 
+def test_report_from_before_a_restore_is_not_current(etcd, report, load):
+    report("a:1", etcd.client.put("app/rate", "1") + 1000)
+    assert load("2")[0] == 1
+
+
 def test_worker_that_has_missed_a_deletion_is_not_current(etcd, ctl, report):
     etcd.client.put("app/old", "")
     report("a:1", etcd.client.put("app/rate", "1"), keys=2)

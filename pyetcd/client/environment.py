@@ -2,10 +2,10 @@
 
 import os
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 from pyetcd.base.parsers.go_duration import parse_duration
+from pyetcd.base.system.side_thread import SideThread
 from pyetcd.client import sandbox
 from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.errors import BadSetting
@@ -77,8 +77,7 @@ def _find_endpoints(settings: ConnectionSettings, default: str) -> Sequence[str]
     if not settings.discovery_srv:
         return settings.find_endpoints([default])
     # DNS discovery needs an event loop, and this thread may already be running one.
-    with ThreadPoolExecutor(1) as thread:
-        return thread.submit(settings.find_endpoints, [default], warn).result()
+    return SideThread("etcd-dns").submit(settings.find_endpoints, [default], warn).result()
 
 
 def _parse(variable: str, default: object) -> object:

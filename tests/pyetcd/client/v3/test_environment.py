@@ -1,6 +1,8 @@
 """`from_environment` connects and logs in as pyetcdctl does."""
 
 import os
+import subprocess
+import sys
 from itertools import product
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -113,6 +115,30 @@ async def test_dns_discovery_works_inside_an_event_loop(monkeypatch) -> None:
     monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV", "test")
     monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV_NAME", "a")
     assert repr(AsyncClient.from_environment()).endswith(" http://a2.test:1, http://a1.test:1>")
+
+
+LATE_DISCOVERY = """
+import threading
+
+async def discover(domain, *, suffix):
+    return [f"http://a.{domain}:1"]
+
+def work():
+    threading.main_thread().join()
+    import pyetcd.client.v2
+    pyetcd.client.v2.discover = discover
+    print(pyetcd.client.AsyncClient.from_environment())
+
+threading.Thread(target=work).start()
+"""
+
+
+@pytest.mark.slow
+def test_import_and_dns_discovery_work_after_the_main_thread_has_returned(monkeypatch) -> None:
+    monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV", "test")
+    command = [sys.executable, "-c", LATE_DISCOVERY]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert "http://a.test:1" in done.stdout, done.stderr
 
 
 @pytest.mark.parametrize("schemes", [*product(("http", "https"), repeat=2)])

@@ -4,8 +4,7 @@ import json
 from collections import deque
 from collections.abc import Iterable, Iterator
 from copy import copy
-from hashlib import blake2b
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final
 
 from raft.server.application import Context, Frozen
@@ -106,20 +105,25 @@ class Objects:
         """
         return [[name, len(entries)] for name, entries in self.state["dict"].items()]
 
-    def _raft_digest(self) -> bytes:
-        """Identify the state for `Server`, which compares the results of commands separately.
+    def _raft_digest(self) -> Iterator[bytes]:
+        """Return frozen chunks that identify the state, for `Server` to hash.
 
-        Servers of different releases compare this value, so it must not change.
+        The results of commands are only counted, because it compares them separately. Servers of
+        different releases compare these chunks, so their format must not change.
         """
-        text = json.dumps(self.state | {"answer": len(self.state["answer"])})
-        return blake2b(text.encode()).digest()
+        return chain([b"%d" % len(self.state["answer"])], _encode(self._copy_objects(), {}))
 
     def capture(self) -> Iterable[bytes]:
-        # Shallow copies suffice, because the values in dictionaries and queues are strings.
-        state = {kind: objects.copy() for kind, objects in self.state.items()}
+        chunks = _encode(self._copy_objects(), self.state["answer"].copy())
+        # A subclass may modify values in place, which would change the copy too.
+        return Frozen(chunks) if type(self) is Objects else chunks
+
+    def _copy_objects(self) -> dict[str, dict[str, Any]]:
+        """Copy the state without the results. Values are immutable, so they are shared."""
+        state = {kind: objects.copy() for kind, objects in self.state.items() if kind != "answer"}
         for kind in ("dict", "queue"):
             state[kind] = {name: copy(value) for name, value in state[kind].items()}
-        return Frozen(_encode(state))
+        return state
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         self.state = {kind: {} for kind in _KINDS}
@@ -140,9 +144,9 @@ def _parse(data: bytes) -> Any:
     return json.loads(data)
 
 
-def _encode(state: dict[str, dict[str, Any]]) -> Iterator[bytes]:
+def _encode(state: dict[str, dict[str, Any]], results: dict[str, Any]) -> Iterator[bytes]:
     """Yield one JSON array for each object and each result, which is what all releases read."""
-    answers = iter(state.pop("answer").items())
+    answers = iter(results.items())
     for kind, objects in state.items():
         for name, value in objects.items():
             yield json.dumps([kind, name, value]).encode()

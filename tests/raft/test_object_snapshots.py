@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raft import Context
+from raft import Context, Frozen
 from raft.objects import Counter, Objects
 from raft.storage.snapshots import SnapshotWriter
 from raft.testing import Cluster
@@ -34,6 +34,57 @@ def test_capture_has_one_chunk_for_each_object_and_result_as_of_its_call() -> No
     for number, command in enumerate([("set", "d", "key", "new"), ("take", "q"), ("add", "c", 1)]):
         apply(objects, 100, str(number), *command)
     assert list(chunks) == expected
+
+
+def test_capture_of_a_subclass_is_not_frozen() -> None:
+    class Lists(Objects):
+        """Might append to lists in the dictionaries, which a shallow copy shares."""
+
+    assert isinstance(Objects().capture(), Frozen)
+    assert not isinstance(Lists().capture(), Frozen)
+
+
+def test_digest_covers_each_kind_as_of_its_call_and_keeps_its_format() -> None:
+    objects = Objects()
+    commands = [("add", "c", 1), ("set", "d", "k", "v"), ("put", "q", "i"), ("lock", "l", "o", 9)]
+    for number, command in enumerate(commands):
+        apply(objects, 0, str(number), *command)
+    chunks = objects._raft_digest()
+    for number, command in enumerate([("add", "c", 1), ("pop", "d", "k"), ("take", "q")]):
+        apply(objects, 1, f"later {number}", *command)
+    assert list(chunks) == [
+        b"4",
+        b'["counter", "c", 1]',
+        b'["dict", "d", {"k": "v"}]',
+        b'["queue", "q", ["i"]]',
+        b'["lock", "l", ["o", 1, 9]]',
+    ]
+
+
+@pytest.mark.slow
+@virtual
+async def test_comparison_of_many_objects_does_not_block_the_event_loop(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # For each encoded object, how many had been encoded when the loop next ran another callback
+    encoded: list[object] = []
+    counts: list[int] = []
+    dumps = json.dumps
+
+    def encode(row: object) -> str:
+        encoded.append(row)
+        asyncio.get_running_loop().call_soon(lambda: counts.append(len(encoded)))
+        return dumps(row)
+
+    async with Cluster(Objects, 1) as cluster:
+        await asyncio.sleep(3)
+        cluster.applications[1].state["counter"] = {str(number): 1 for number in range(3_000)}
+        with monkeypatch.context() as patch:
+            patch.setattr(json, "dumps", encode)
+            cluster.servers[1]._find_run()._states.ask()
+            await asyncio.sleep(1)
+    assert counts[0] <= 1_000
+    assert counts[-1] == 3_000
 
 
 def test_restored_results_expire_in_order() -> None:

@@ -21,6 +21,7 @@ state with the last digest in its log. Digesting a JSON dictionary with 100,000 
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator
+from hashlib import blake2b
 from itertools import combinations
 from typing import Any, Final, NamedTuple, cast
 
@@ -73,8 +74,12 @@ class Digest(NamedTuple):
         """The name by which a server announces this function to its peers."""
         return "built-in digest" if self.is_built_in else "own digest"
 
+    def begin(self) -> int | Iterator[bytes]:
+        """Like `compute`, but return the built-in digest's chunks, which may take long to hash."""
+        return cast("Iterator[bytes]", self.function()) if self.is_built_in else self.compute()
+
     def compute(self) -> int:
-        """Return a hash of the function's result. Raises CaptureFailed."""
+        """Return a hash of the result of a program's function. Raises CaptureFailed."""
         try:
             value = self.function()
         except Exception as error:
@@ -214,7 +219,7 @@ class StateCheck:
                 self._task.cancel()
             began_at = self._loop.time()
             try:
-                exact = None if self._digest is None else self._digest.compute()
+                exact = None if self._digest is None else self._digest.begin()
                 results = summarize()
                 chunks = None if exact is not None and self._is_digest_shared() else capture()
             except CaptureFailed as error:
@@ -238,9 +243,11 @@ class StateCheck:
         question: int,
         results: Digests,
         chunks: Iterator[bytes] | None,
-        exact: int | None,
+        exact: int | Iterator[bytes] | None,
         began_at: float,
     ) -> None:
+        if isinstance(exact, Iterator):
+            exact = await _hash_in_steps(exact)
         state = StateDigests(0, 0, 0, is_captured=False)
         try:
             if chunks is not None:
@@ -352,6 +359,15 @@ class StateCheck:
 
 def _contents_differ(answers: dict[int, _Answer]) -> bool:
     return any(a.state.differs(b.state) for a, b in combinations(answers.values(), 2))
+
+
+async def _hash_in_steps(chunks: Iterator[bytes]) -> int:
+    """Hash the chunks of the built-in digest, without delaying heartbeats and commands."""
+    hasher = blake2b()
+    while batch := _read_batch(chunks):
+        hasher.update(b"".join(batch))
+        await asyncio.sleep(0)
+    return hash_value(hasher.digest())
 
 
 async def _digest_chunks(chunks: Iterator[bytes]) -> StateDigests:

@@ -32,7 +32,7 @@ from raft.storage.inspection import is_in_use
 from raft.transport.addresses import parse_url
 
 _LOOK_SECONDS: Final = 0.01
-# How long to wait for the directory before logging that
+# How long to wait for the directory before logging a warning
 _QUIET_SECONDS: Final = 1
 _SHORTEST_SECONDS: Final = 0.001
 # How many old logs and snapshots to keep. More would only fill up a small disk.
@@ -191,7 +191,7 @@ class Server(Generic[R]):
             try:
                 return await self._start()
             except DirectoryInUse as error:
-                # Before the deadline, another waiting process has been quicker.
+                # Before the deadline, this means that another waiting process got the lock first.
                 if loop.time() >= deadline:
                     raise DirectoryInUse(
                         f"{error}, which has not released it within {seconds:g} s. Only one process"

@@ -39,7 +39,7 @@ class Disturbed(Runner[Any]):
         self._has_applied = False
         self._server_id = server_id
         self._make_application = make_application
-        # The states in which the server has found the application at first, and has left it at last
+        # The application's state when the server started, and when it stopped
         self.first_state: list[bytes] | None = None
         self.last_state: list[bytes] | None = None
         # The runner of the same server before it was restarted

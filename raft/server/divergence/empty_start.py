@@ -31,8 +31,8 @@ def check_empty_start(
             log.warning("cannot record the digest of the initial state: %s", error)
     elif known:
         log.error(
-            "the application of the server in %s does not start in the same state as at first, so"
-            " replaying the log gives a wrong state. If it keeps its state in files, it must start"
-            " with empty ones: see 'Keep the state on disk' in raft/README.md",
+            "the application of the server in %s does not start in the same state as on its first"
+            " start, so replaying the log gives a wrong state. If it keeps its state in files, it"
+            " must start with empty ones: see 'Keep the state on disk' in raft/README.md",
             directory,
         )

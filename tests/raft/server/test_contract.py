@@ -370,6 +370,24 @@ def test_earlier_releases_ignore_digests_that_they_would_misread(is_built_in: bo
     assert _Answer.decode(answer.encode()) == answer
 
 
+@virtual
+async def test_answers_that_cannot_be_compared_do_not_clear_a_divergence() -> None:
+    async with Cluster(Counter, 1) as cluster:
+        server = await cluster.leader()
+        states = server._find_run()._states
+
+        def differ_after(question: int, *digests: StateDigests) -> bool:
+            for server_id, state in enumerate(digests, 2):
+                states._count(_Answer(question, server_id, 1, (0, 0), state))
+            return server.status().states_differ
+
+        captured, exact = StateDigests(1, 1, 1), StateDigests(0, 0, 0, exact=7, is_captured=False)
+        assert differ_after(100, captured, StateDigests(2, 2, 2))
+        assert differ_after(101, captured, exact)
+        assert differ_after(102, captured, exact)
+        assert not differ_after(103, captured, captured)
+
+
 class Extended(Objects):
     """Has state that `Objects` does not know."""
 

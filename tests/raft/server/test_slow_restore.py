@@ -6,12 +6,13 @@ import time
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from raft import BlockingServer, ProposalDropped, Server
-from raft.server.membership.members import RESTORE_SECONDS
+from raft.server.membership.members import RESTORE_SECONDS, answer_question
 from raft.testing import Cluster
 from raft.transport.dialing import StepTimeout
 from scripts.harness.processes import free_port
@@ -53,6 +54,14 @@ def test_writes_continue_while_a_second_server_restores(
             may_end.set()
         adding.result()
         assert first.read(first.server.status).servers[2].votes
+
+
+@pytest.mark.parametrize(("is_restoring", "index"), [(True, "0"), (False, "7")])
+def test_new_server_reports_only_what_it_has_applied(is_restoring: bool, index: str) -> None:
+    hello: Any = SimpleNamespace(text="add_server")
+    log = SimpleNamespace(last_index=9)
+    core: Any = SimpleNamespace(restoring=is_restoring, applied_index=7, log=log)
+    assert answer_question(hello, core) == index
 
 
 @pytest.mark.slow

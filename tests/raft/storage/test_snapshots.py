@@ -42,6 +42,13 @@ def test_snapshot_returns_its_chunks(snapshots: Snapshots) -> None:
     assert verify(DiskFiles(), path) == meta(255, 16)
 
 
+def test_empty_chunk_in_a_batch_does_not_end_the_snapshot(snapshots: Snapshots) -> None:
+    writer = snapshots.begin(meta(1))
+    writer.write_all([CHUNKS[0], b"", *CHUNKS[1:], b""])
+    writer.commit()
+    assert list(snapshots.read(meta(1))) == CHUNKS
+
+
 def test_large_chunk_is_written_without_a_copy(snapshots: Snapshots) -> None:
     chunk = bytes(range(251)) * 30_000
     writer = snapshots.begin(meta(1))

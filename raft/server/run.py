@@ -516,6 +516,7 @@ class Run:
         self.proposals.end(reason)
         for barrier in self.barriers:
             barrier.set()
+        self.state.has_advanced.set()
 
 
 class _Events(PeerEvents):

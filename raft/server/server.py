@@ -315,7 +315,8 @@ class Server(Generic[R]):
         try:
             async with asyncio.timeout(seconds):
                 await confirmed.wait()
-                while run.state.is_behind:
+                # A server that has failed to apply an entry stays behind for good.
+                while run.state.is_behind and not run.closed.done():
                     await run.state.has_advanced.wait()
         except TimeoutError:
             raise TimedOut(f"no response from a quorum within {seconds:g} s{run.hint()}") from None

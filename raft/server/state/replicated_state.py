@@ -145,7 +145,7 @@ class ReplicatedState:
         # Committed entries that have not been applied yet. Empty except after a failed command and
         # during a capture.
         self._queue: deque[Entry] = deque()
-        # Set while the queue is empty.
+        # Set while the queue is empty, and once the server has stopped.
         self.has_advanced = asyncio.Event()
         self.has_advanced.set()
         # The exception raised by the command at the head of the queue.

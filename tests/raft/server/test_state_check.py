@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from raft import Frozen, InvalidRequest, RaftError, Server
+from raft import Frozen, InvalidRequest, RaftError, Server, Stopped
 from raft.testing import Cluster
 from tests.raft.server.applications import Counter
 from tests.support.virtual_time import virtual
@@ -119,6 +119,23 @@ async def test_non_voters_cannot_outvote_a_voter() -> None:
             with pytest.raises(RaftError, match="differs from the majority's"):
                 await asyncio.wait_for(cluster.servers[server_id].wait_closed(), 12)
         await voter.propose(b"still runs")
+        await stop_all(cluster)
+
+
+@pytest.mark.slow
+@virtual
+async def test_reads_fail_when_a_diverged_server_stops() -> None:
+    async def keep_reading() -> None:
+        while True:
+            await cluster.servers[2].read_barrier()
+
+    async with Cluster(Store, stop_on_divergence=True, **CALM) as cluster:
+        await cluster.leader()
+        await asyncio.sleep(5)
+        cluster.applications[2].values.append("changed by the program")
+        await cluster.servers[1].propose(b"abc")
+        readers = asyncio.gather(*(keep_reading() for _ in range(4)), return_exceptions=True)
+        assert {type(error) for error in await asyncio.wait_for(readers, 70)} == {Stopped}
         await stop_all(cluster)
 
 

@@ -319,8 +319,9 @@ def test_directories_and_owners_are_repaired_but_a_missing_volume_is_not_replace
     admin.on(host, "chown -R root /etc/pyetcd /var/volume /var/lib/pyetcd/a.etcd/member/snap")
     process = admin.on(host, PROCESS)
     output = admin.run("pyetcd apply")
-    for path in "/etc/pyetcd/ca.pem and 8 more files", "/var/lib/pyetcd/a.etcd", backups:
-        assert f"correct the owner of {path};" in output
+    assert "correct the owner of /etc/pyetcd/ca.pem and 8 more files;" in output
+    for path in "/var/lib/pyetcd/a.etcd", backups:
+        assert f"correct the owner of {path} and of all files in it;" in output
     assert admin.on(host, PROCESS) == process
 
     admin.on(host, f"rm -r {backups}")

@@ -18,7 +18,7 @@ from pyetcd.deployment.apply.desired import (
     wal_dir_of,
 )
 from pyetcd.deployment.apply.remote import Installed
-from pyetcd.deployment.layout import HOME, SETTINGS
+from pyetcd.deployment.layout import GENERATED_SETTINGS, HOME, SETTINGS
 from pyetcd.deployment.settings import DEFAULT_BACKUP_DIR, Variables
 
 # The name of the record in /etc/pyetcd. Each line has a directory, a tab and a mount point.
@@ -49,10 +49,10 @@ def paths_of(variables: Variables) -> tuple[str, str, str]:
 
 def find_repairs(desired: Desired, installed: Installed) -> list[Directory]:
     """Return the installed directories that are still wanted, but are unusable."""
+    # An edit on the machine may name a directory that belongs to another program.
+    own = _paths_in(installed, GENERATED_SETTINGS)
     return [
-        directory
-        for directory in _found(desired, installed)
-        if directory.state != "ok" and _is_installed(directory, installed)
+        found for found in _found(desired, installed) if found.state != "ok" and found.path in own
     ]
 
 
@@ -60,7 +60,7 @@ def describe_repair(directory: Directory) -> str:
     if directory.is_missing:
         return f"create the missing {directory.path}"
     if directory.state == "foreign":
-        return f"correct the owner of {directory.path}"
+        return f"correct the owner of {directory.path} and of all files in it"
     return f"make {directory.path} writable for the service"
 
 
@@ -80,7 +80,7 @@ def describe_unmounted(desired: Desired, installed: Installed) -> Iterator[tuple
             remedy = f"if it is gone for good, delete /etc/pyetcd/{MOUNTS}"
         else:
             is_doubtful = path not in (*recorded, DEFAULT_BACKUP_DIR) and not _is_home(path)
-            if is_doubtful and directory.state == "nowhere" and _is_installed(directory, installed):
+            if is_doubtful and directory.state == "nowhere" and path in _paths_in(installed, SETTINGS):
                 remedy = "mount it, or else create the directory"
                 yield f"{path} is missing, perhaps because its volume is too; {remedy}", True
             continue
@@ -114,11 +114,12 @@ def _is_home(path: str) -> bool:
     return PurePosixPath(path).is_relative_to(HOME)
 
 
-def _is_installed(directory: Directory, installed: Installed) -> bool:
+def _paths_in(installed: Installed, file: str) -> tuple[str, ...]:
+    """Return the directories that one of the machine's settings files names."""
     with suppress(InitError):  # Whatever adopts the settings reports that they are damaged.
-        variables = settings.parse(installed.files.get(SETTINGS, b""), SETTINGS)
-        return bool(variables) and directory.path in paths_of(variables)
-    return False
+        variables = settings.parse(installed.files.get(file, b""), file)
+        return paths_of(variables) if variables else ()
+    return ()
 
 
 def _recorded(installed: Installed) -> dict[str, str]:
@@ -129,4 +130,4 @@ def _recorded(installed: Installed) -> dict[str, str]:
 def _lacks(directory: Directory, volume: str) -> bool:
     """Return whether a directory would be on a mount point below the one that it is on."""
     is_inside = volume.startswith("/") and PurePosixPath(directory.resolved).is_relative_to(volume)
-    return is_inside and len(volume) > len(directory.mount) > 0
+    return is_inside and PurePosixPath(directory.mount) in PurePosixPath(volume).parents

@@ -119,10 +119,12 @@ class Founding:
         backup = creator.backup.path
         if backup and not creator.restores:
             self.withdraw()
+            found = f"all members are empty, but {creator.member.name} has the backup {backup}"
+            if self._waiting.has_served:
+                return f"{found}, and {HAS_SERVED}"
             return (
-                f"all members are empty, but {creator.member.name} has the backup {backup};"
-                f" restart {creator.member.name} with --if-backups-exist=restore to restore it, or"
-                " all members with --if-backups-exist=ignore to bootstrap an empty cluster"
+                f"{found}; restart {creator.member.name} with --if-backups-exist=restore to restore"
+                " it, or all members with --if-backups-exist=ignore to bootstrap an empty cluster"
             )
         action = f"restores {backup}" if backup else "creates a new cluster"
         reason = f"all members run without data; {creator.member.name} {action}"
@@ -199,6 +201,8 @@ class Founding:
                 waiting.backup, waiting.obstacle = await backups.find_newest(), ""
             except BootstrapError as error:
                 waiting.obstacle = describe_failed_listing(error)
+                if waiting.has_served:
+                    waiting.obstacle = f"cannot list its backups ({error}), and {HAS_SERVED}"
             await asyncio.sleep(BACKUP_SECONDS)
 
     async def _restore(self, identity: Identity, backup: str) -> Identity | str:

@@ -114,3 +114,28 @@ def test_new_directory_of_someone_else_is_not_taken_over(lab: Lab) -> None:
     lab.set("ETCD_BACKUP_DIR=/srv")
     report(lab, "foreign", path="/srv")
     assert "correct the owner" not in lab.run("--dry-run").output
+
+
+def test_directory_of_someone_else_is_not_taken_over_after_an_edit_on_the_machine(lab: Lab) -> None:
+    lab.deploy()
+    lab.edit(2, "ETCD_BACKUP_DIR=/srv")
+    report(lab, "foreign", path="/srv")
+    assert "correct the owner" not in lab.run("--dry-run").output
+
+
+def test_installed_directory_is_given_back_without_a_restart(lab: Lab) -> None:
+    lab.deploy()
+    report(lab, "foreign")
+    result = lab.apply()
+    assert f"correct the owner of {BACKUPS} and of all files in it" in result.output
+    assert "take_back node2" in result.events
+    assert "stop node2" not in result.events
+
+
+@pytest.mark.parametrize("entry", ["/var/backups/", "/var//backups"])
+def test_mounted_volume_is_recognized_however_fstab_spells_it(lab: Lab, entry: str) -> None:
+    lab.deploy()
+    report(lab, "ok", "/var/backups", fstab=entry)
+    assert "not mounted" not in lab.apply().output
+    report(lab, "missing", fstab=entry)
+    assert "remove it from /etc/fstab" in lab.fail().output

@@ -121,6 +121,20 @@ async def test_cluster_that_has_served_may_be_restored_by_any_member(holder: str
         assert [await pair.run(2 * QUIET_SECONDS)] == backups.restored
 
 
+@pytest.mark.parametrize(
+    ("backups", "fact"),
+    [(FakeBackups("backup.db"), "backup.db"), (FakeBackups(listing_error="gone"), "gone")],
+)
+@virtual
+async def test_cluster_that_has_served_suspects_its_disks_whatever_its_backups(backups, fact):
+    pair = Pair(backups)
+    pair.own.has_served = pair.other.has_served = True
+    reason = await pair.run(2 * QUIET_SECONDS)
+    assert fact in reason
+    assert "disks may be missing" in reason
+    assert "--if-backups-exist" not in reason
+
+
 @virtual
 async def test_starting_over_needs_every_member_and_ignores_the_backups() -> None:
     backups = FakeBackups("backup.db")

@@ -80,7 +80,11 @@ def describe_unmounted(desired: Desired, installed: Installed) -> Iterator[tuple
             remedy = f"if it is gone for good, delete /etc/pyetcd/{MOUNTS}"
         else:
             is_doubtful = path not in (*recorded, DEFAULT_BACKUP_DIR) and not _is_home(path)
-            if is_doubtful and directory.state == "nowhere" and path in _paths_in(installed, SETTINGS):
+            if (
+                is_doubtful
+                and directory.state == "nowhere"
+                and path in _paths_in(installed, SETTINGS)
+            ):
                 remedy = "mount it, or else create the directory"
                 yield f"{path} is missing, perhaps because its volume is too; {remedy}", True
             continue

@@ -4,6 +4,7 @@ import shutil
 
 import pytest
 
+from pyetcd.config.served import cluster_line
 from tests.pyetcd.deployment.apply.lab import Lab
 
 pytestmark = pytest.mark.slow
@@ -139,3 +140,37 @@ def test_mounted_volume_is_recognized_however_fstab_spells_it(lab: Lab, entry: s
     assert "not mounted" not in lab.apply().output
     report(lab, "missing", fstab=entry)
     assert "remove it from /etc/fstab" in lab.fail().output
+
+
+def test_data_directory_that_the_member_creates_itself_needs_no_repair(lab: Lab) -> None:
+    lab.deploy()
+    lab.world.host(2).reports = {"data-directory": "/var/lib/pyetcd/node2.etcd\n/\nnowhere"}
+    assert "There is nothing to change." in lab.apply().output
+
+
+def test_only_files_that_were_installed_get_their_owner_back(lab: Lab) -> None:
+    lab.deploy()
+    lab.world.host(2).reports = {"foreign-files": "/etc/pyetcd/a.pem\n/etc/pyetcd/peer.pem"}
+    assert "correct the owner of /etc/pyetcd/peer.pem;" in lab.run("--dry-run").output
+
+
+def test_flag_is_refused_while_members_run_with_another_data_directory(lab: Lab) -> None:
+    lab.deploy()
+    lab.set("ETCD_DATA_DIR=/var/lib/pyetcd/other")
+    assert "still has data on a running member" in lab.fail("--start-over").output
+
+
+def test_flag_says_that_it_has_created_nothing_if_a_machine_fails(lab: Lab) -> None:
+    lab.deploy()
+    lose_disks(lab, 1, 2, 3)
+    lab.world.host(2).failing_steps = {"start_over"}
+    assert "no cluster was created" in lab.fail("--start-over").output
+    assert not lab.world.quorum()
+
+
+def test_record_keeps_the_token_that_a_member_may_still_use(lab: Lab) -> None:
+    lab.deploy()
+    earlier = lab.world.host(2).facts["served"]
+    lab.set("ETCD_INITIAL_CLUSTER_TOKEN=other")
+    lab.apply()
+    assert lab.world.host(2).facts["served"].split() == [earlier, cluster_line("other")]

@@ -116,3 +116,11 @@ def test_data_remembers_its_trust_after_an_uninstall(lab: Lab, ca, age_seconds, 
     lab.apply()  # The installed files are better evidence.
     lab.apply("--uninstall")
     assert loss in (lab.refuse() if loss else lab.apply().output)
+
+
+def test_data_remembers_its_peer_ca_too(lab: Lab) -> None:
+    lab.deploy()
+    lab.apply("--uninstall")
+    record = json.dumps({"peer fingerprint": {"00": ""}})
+    lab.world.host(2).reports = {"trust": f"{int(time.time())}\n{record}"}
+    assert "which the member rejects" in lab.refuse()

@@ -1,6 +1,7 @@
 """Only a member that `pyetcd apply` has marked refuses to start empty, until its disk is back."""
 
 import asyncio
+import re
 from pathlib import Path
 
 import pytest
@@ -8,7 +9,9 @@ import pytest
 import raft
 from pyetcd.config import parse, served
 from pyetcd.member.bootstrap import DataAppeared, DiskGuard, Hooks, Start, plan
+from pyetcd.member.bootstrap.without_data import Waiting
 from pyetcd.member.member import storage_of
+from tests.pyetcd.fake_server import FIRST
 from tests.pyetcd.member.bootstrap.world import World
 from tests.support.virtual_time import virtual
 
@@ -65,3 +68,18 @@ async def test_other_members_start_as_usual(state, token, flags):
     mark("served", token)
     task, _, _ = await start(state, *flags)
     assert task.result().start is Start.NEW
+
+
+def test_unusable_log_is_not_taken_for_a_disk_that_has_appeared():
+    mark("served", "ours")
+    config = parse(["--initial-cluster-token=ours"], {})
+    raft.DiskStorage.create(storage_of(config), b"").close()
+    DiskGuard(config, storage_of(config)).check(waiting := Waiting(FIRST, 1))
+    assert waiting.has_served
+
+
+@pytest.mark.parametrize(("starts_over", "key"), [(False, "held"), (True, "member")])
+def test_marked_member_does_not_look_empty_to_release_1_1(starts_over, key):
+    waiting = Waiting(FIRST, 1)
+    waiting.has_served, waiting.starts_over = True, starts_over
+    assert re.findall(r'"(held|member)":', waiting.page().decode()) == [key]

@@ -277,6 +277,40 @@ def reboot_without_quorum(admin: Administrator) -> None:
     admin.check()
 
 
+def boot_without_volumes(admin: Administrator) -> None:
+    machines = [*admin.members.values()]
+
+    def for_each_volume(script: str) -> None:
+        for machine in machines:
+            machine.run(f"for path in /var/lib/pyetcd /var/backups/pyetcd; do {script}; done")
+
+    for_each_volume("systemctl stop pyetcd; mv $path $path.volume; install -d -o pyetcd $path")
+    for_each_volume("systemctl start --no-block pyetcd")
+    for machine in machines:
+        machine.wait_until("systemctl status pyetcd | grep 'disks may be missing'")
+    assert "--start-over" in admin.apply(status=1)
+    processes = [machine.service("InvocationID") for machine in machines]
+    for_each_volume("mount --bind $path.volume $path")
+    admin.wait_for_quorum()
+    admin.check_cluster()
+    assert [machine.service("InvocationID") for machine in machines] == processes
+    for_each_volume("systemctl stop pyetcd; umount $path; rm -r $path; mv $path.volume $path")
+    admin.apply()
+    admin.check()
+
+
+def repair_directories(admin: Administrator) -> None:
+    deleted, recreated, foreign = admin.members.values()
+    deleted.run("rm -r /var/backups/pyetcd")
+    recreated.run("rm -r /var/backups/pyetcd; install -d -o pyetcd /var/backups/pyetcd")
+    foreign.run("chown -R root /etc/pyetcd /var/backups/pyetcd")
+    admin.apply()
+    foreign.run("systemctl restart pyetcd")
+    for machine in (deleted, recreated):
+        machine.wait_until("ls /var/backups/pyetcd/*.db")
+    admin.check()
+
+
 def force_new_cluster(admin: Administrator) -> None:
     survivor, *lost = admin.members.values()
     admin.create(lost)
@@ -357,6 +391,8 @@ ROUTINE: Final[Tasks] = {
 # These interrupt the service.
 DRASTIC: Final[Tasks] = {
     "reboot": reboot_without_quorum,
+    "lost-mounts": boot_without_volumes,
+    "repair": repair_directories,
     "lost-quorum": force_new_cluster,
     "point-in-time": restore_to_time,
     "total-loss": restore_after_total_loss,

@@ -364,6 +364,12 @@ class Rollout:
 
     def _compare_health(self, step: Step, before: Health, *, was_up: bool) -> Failure | None:
         machine, faulty = step.machine, [machine.name for machine in self.survey.unreachable]
+        # A member takes a minute to warn of a deleted directory, which a later step then repairs.
+        faulty += [
+            desired.machine.name
+            for desired, installed in self.survey.reachable
+            if desired.machine != machine and directories.find_repairs(desired, installed)
+        ]
         if self.survey.installed[machine].is_unconfirmed:
             # An interrupted run may have made this change already.
             before = before._replace(

@@ -162,6 +162,7 @@ class Run:
         restore(self._rollout(survey), self._folder, steps, backup)
         if self._connections.cluster.lacks_authentication():
             self._say(_NO_AUTHENTICATION)
+        self._connections.survey(self._desired)  # To record the volumes of the new directories
         self._finish(survey)
 
     def uninstall(self) -> None:

@@ -5,6 +5,7 @@ import shutil
 import pytest
 
 from pyetcd.config.served import cluster_line
+from pyetcd.deployment.apply.health import Issue
 from tests.pyetcd.deployment.apply.lab import Lab
 
 pytestmark = pytest.mark.slow
@@ -174,3 +175,32 @@ def test_record_keeps_the_token_that_a_member_may_still_use(lab: Lab) -> None:
     lab.set("ETCD_INITIAL_CLUSTER_TOKEN=other")
     lab.apply()
     assert lab.world.host(2).facts["served"].split() == [earlier, cluster_line("other")]
+
+
+@pytest.mark.parametrize("is_planned", [False, True])
+def test_late_warning_about_another_machines_directory_reverts_no_step(
+    lab: Lab, is_planned, monkeypatch
+):
+    lab.deploy()
+    report(lab, "missing")
+    if is_planned:
+        lab.world.host(1).reports = lab.world.host(2).reports
+    health, issue = lab.world.health, Issue("warning", "backup", "It has no backup.", "node1")
+
+    def warn() -> None:
+        monkeypatch.setattr(lab.world, "health", lambda: health()._replace(issues=(issue,)))
+
+    def repair() -> None:
+        monkeypatch.setattr(lab.world, "health", health)
+        lab.world.host(1).reports = lab.world.host(2).reports = {}
+
+    lab.when("after activate restart node2", warn)
+    lab.when("after activate restart node1", repair)
+    assert lab.run("--yes --timeout=20s").status == (0 if is_planned else 1)
+
+
+def test_restore_records_the_volumes_of_new_machines(lab: Lab) -> None:
+    lab.deploy()
+    lab.when("after place node2", lambda: report(lab, "ok", "/var"))
+    lab.apply("--restore")
+    assert lab.world.host(2).facts["mounts"] == f"{BACKUPS}\t/var"

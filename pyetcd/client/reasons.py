@@ -109,5 +109,6 @@ def reason_of(error: Exception, endpoint: str) -> str:
         advice = "use one that is valid and signed by its --trusted-ca-file"
         if _has_own_expired(error):
             advice = f"it has expired, so renew it ({HOW_TO_RENEW_CLIENTS})"
+            advice += ", unless the member's clock is wrong"
         return f"{endpoint} refuses the certificate of this client; {advice}: {text}"
     return text or type(error).__name__

@@ -2,6 +2,7 @@
 
 import logging
 import posixpath
+import socket
 from collections.abc import MutableMapping
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
@@ -126,6 +127,13 @@ def _check_machine(peer_urls: str, source: Path) -> None:
         is_own = all(is_own_address(address(url)[0]) for url in parse_url_list(peer_urls))
     except ValueError as error:
         raise InitError(f"{source}: invalid peer URL: {error}") from None
+    for host, _ in map(address, parse_url_list(peer_urls)) if not is_own else ():
+        try:
+            socket.getaddrinfo(host, None)
+        except socket.gaierror as error:
+            raise InitError(
+                f"cannot resolve {host} ({error.strerror}); check its DNS record"
+            ) from None
     if not is_own:
         raise InitError(
             f"{peer_urls} is not an address of this machine; install the member with pyetcd apply,"

@@ -20,6 +20,7 @@ pytestmark = pytest.mark.slow
 ADVICE = ("replace its machine", "start it", "paused", "MTU", "DNS", "clock", "Finish the upgrade")
 ADDRESS = r"node3\.pyetcd\.test:\d+"
 SILENCE = "node3 .* accepts connections, but does not respond", "paused", "MTU", "log of node3"
+UNTRUSTED = "current cert", "clock", "DNS"
 # Each incident, what `health` must observe, and what it must advise
 INCIDENTS = [
     (Scene.exit, f"node3 is down .* to {ADDRESS} was refused", "log of node3", "start it"),
@@ -28,7 +29,7 @@ INCIDENTS = [
     (Scene.drop_large_packets, *SILENCE),
     (Scene.lose_name, f"node3 works only .* {ADDRESS} does not resolve", "DNS"),
     (Scene.lose_name_and_restart, f"node3 is running, .* {ADDRESS} does not resolve", "DNS"),
-    (Scene.revert_certificates, f"rejects the certificate at {ADDRESS}", "current cert", "clock"),
+    (Scene.revert_certificates, f"rejects the certificate at {ADDRESS}", *UNTRUSTED),
     (Scene.set_clock_back, f"TLS fails, because {ADDRESS} rejects", "the clock of node3"),
     (Scene.mount_other_disk, f"another cluster responds at {ADDRESS}", "the right disk"),
     (Scene.run_http_server, f"{ADDRESS} does not respond .* is not TLS", "Another program"),

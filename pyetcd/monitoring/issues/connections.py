@@ -33,7 +33,8 @@ _EXPLANATIONS: Final = {
     Symptom.SILENT: (
         "{own} has connected to {address}, but {detail}.",
         "Its process may be paused or short of CPU, or the network may drop large packets. Read the"
-        " log of {name}: if it reports timeouts too, but no shortage of CPU, check the MTU.",
+        " log of {name}: if it is still being written, and reports no shortage of CPU, check the"
+        " MTU.",
     ),
     Symptom.CLOSED: (
         "{address} closed the connection from {own}.",
@@ -47,8 +48,9 @@ _EXPLANATIONS: Final = {
     ),
     Symptom.UNTRUSTED: (
         "TLS fails, because {own} rejects the certificate at {address} ({detail}).",
-        "Check that {name} has its current certificates, that the address is still its own, and"
-        " that the clock of {own} is right. The log of {own} has the full error.",
+        "Check that {name} has its current certificates, that its address or DNS record still"
+        " leads to its machine, and that the clock of {own} is right. The log of {own} has the full"
+        " error.",
     ),
     Symptom.DISTRUSTS: (
         "TLS fails, because {address} rejects the connection from {own} ({detail}).",

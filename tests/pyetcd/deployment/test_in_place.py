@@ -1,6 +1,7 @@
 """The settings with which `pyetcd start` runs a member. The service tutorial runs such members."""
 
 import shutil
+import socket
 import stat
 import subprocess
 import sys
@@ -79,6 +80,17 @@ def test_missing_backup_directory_outside_the_folder_is_named() -> None:
         notes = [note.text for note in prepare("cluster/a", [], {}).notes]
         assert any(f"{backups} does not exist" in text for text in notes) != exists
         backups.mkdir(exist_ok=True)
+
+
+def test_name_that_does_not_resolve_is_named(monkeypatch) -> None:
+    def fail(*_, **__):
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+    init("a=localhost")
+    monkeypatch.setattr(socket, "getaddrinfo", fail)
+    monkeypatch.setattr("pyetcd.deployment.in_place.is_own_address", lambda _: False)
+    with pytest.raises(ConfigError, match="cannot resolve localhost"):
+        variables_of("cluster/a")
 
 
 @pytest.mark.sampled

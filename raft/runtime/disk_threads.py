@@ -140,7 +140,7 @@ class ThreadedStorage:
         self._enter = enter
         fail = partial(_fail_in, disk.wal_path, on_failure)
         self._wal_thread = start_worker(loop, "wal", fail)
-        self._snapshot_thread = WorkerThread("snapshot")
+        self._snapshot_thread = WorkerThread("snapshot_writer")
         self._saving: asyncio.Task[None] | None = None
         self._stopping = False
         self._is_closed = False

@@ -115,6 +115,8 @@ class Founding:
         creator = _choose_creator(pages)
         if isinstance(creator, str):
             self.withdraw()
+            if self._waiting.has_served:
+                return f"all members are empty, with backups of several clusters; it {HAS_SERVED}"
             return creator
         backup = creator.backup.path
         if backup and not creator.restores:
@@ -191,7 +193,9 @@ class Founding:
                     " use; repair it (see pyetcdctl doctor), or restore a backup"
                 )
             if page.obstacle and not (page.obstacle == HAS_SERVED and has_backup):
-                return f"{page.member.name} {page.obstacle}"
+                # Do not blame another member for what they all have in common.
+                name = "it" if page.obstacle == own.obstacle == HAS_SERVED else page.member.name
+                return f"{name} {page.obstacle}"
         return pages
 
     async def _list_backups(self, backups: Backups) -> None:

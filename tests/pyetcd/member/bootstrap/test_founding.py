@@ -135,12 +135,23 @@ async def test_cluster_that_has_served_suspects_its_disks_whatever_its_backups(b
     assert "--if-backups-exist" not in reason
 
 
+@pytest.mark.parametrize("has_rivals", [False, True])
+@virtual
+async def test_marked_member_advises_mounting_and_blames_no_other(has_rivals, monkeypatch) -> None:
+    pair = Pair()
+    pair.own.has_served = pair.other.has_served = True
+    if has_rivals:
+        pair.other.backup = NewestBackup("backup.db")
+        monkeypatch.setattr("pyetcd.member.bootstrap.founding._choose_creator", lambda _: "rivals")
+    assert "it belongs to a cluster that has served" in await pair.run(QUIET_SECONDS)
+
+
 @virtual
 async def test_starting_over_needs_every_member_and_ignores_the_backups() -> None:
     backups = FakeBackups("backup.db")
     pair = Pair(backups)
     pair.own.has_served = pair.other.has_served = pair.own.starts_over = True
-    assert "disks may be missing" in await pair.run(2 * QUIET_SECONDS)
+    assert (await pair.run(2 * QUIET_SECONDS)).startswith(f"{pair.other.member.name} belongs")
     pair.other.starts_over = True
     assert isinstance(await pair.run(2 * QUIET_SECONDS), Identity)
     assert not backups.restored

@@ -283,6 +283,8 @@ class Run:
         self._moved: dict[int, str] = {}
         # The peers that have connected without announcing the same kind of digest as this server's
         self._without_digest: set[int] = set()
+        # The peers whose handshakes were accepted. A joining server cannot find them in its state.
+        self._accepted: set[int] = set()
         self._moving: set[asyncio.Task[None]] = set()
         self._outcomes = outcomes = Outcomes(
             settings.server_id, self._report, self._loop.call_later
@@ -305,6 +307,7 @@ class Run:
             is_digest_shared=lambda: self._without_digest.isdisjoint(self.state.urls),
             propose=self._propose_check,
             is_leader=lambda: self.node.core.role == "leader",
+            is_joining=self._is_joining,
         )
         hard_state = recovered.hard_state
         commit_index = max(hard_state.commit, outcomes.recall(recovered.entries))
@@ -433,11 +436,17 @@ class Run:
         if self.node.core.role == "leader":
             self._ask_for_check()
 
+    def _is_joining(self) -> bool:
+        """Return whether this server has yet to apply the entry that adds it to the cluster."""
+        return self._settings.server_id not in self.state.urls
+
     def _find_objection(self, introduction: str, known: KnownDirectories, hello: Hello) -> str:
         """Return why a peer must be rejected, or record its release and URL and return ""."""
         is_empty = self.node.core.log.last_index == 0
-        objection = find_objection(hello, introduction, self.state.urls, known, is_empty=is_empty)
+        may_join = is_empty or (self._is_joining() and hello.sender in self._accepted)
+        objection = find_objection(hello, introduction, self.state.urls, known, may_join=may_join)
         if not objection:
+            self._accepted.add(hello.sender)
             self._learn_about(hello)
         return objection
 

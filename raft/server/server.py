@@ -381,6 +381,10 @@ class Server(Generic[R]):
         receives and restores the state, which may take a while. `on_progress` is called with two
         arguments: the last index that the new server has applied, and this one's last log index.
 
+        The call waits ten minutes for a server that hangs, because a slow `restore` looks the same,
+        and `timeout_seconds` for one that goes down. It then raises ProposalDropped. To wait less,
+        pass `timeout`, which limits the whole wait for the server to catch up.
+
         Raises the same errors as `propose`, and TimedOut if the new server does not respond, in
         which case you can retry later.
         """

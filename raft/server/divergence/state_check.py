@@ -139,6 +139,7 @@ class StateCheck:
         is_digest_shared: Callable[[], bool],
         propose: Callable[[bytes], None],
         is_leader: Callable[[], bool],
+        is_joining: Callable[[], bool],
     ) -> None:
         """Initialize the check from the `recovered` log entries.
 
@@ -155,6 +156,7 @@ class StateCheck:
         self._is_digest_shared = is_digest_shared
         self._propose = propose
         self._is_leader = is_leader
+        self._is_joining = is_joining
         self._loop = asyncio.get_running_loop()
         self._last_recovered = recovered[-1].index if recovered else 0
         self._latest_question = 0
@@ -230,6 +232,8 @@ class StateCheck:
 
     def _poll(self) -> None:
         self.start()
+        if self._is_joining():
+            return  # It would not see its question until it has caught up, and would keep asking.
         if self._task is not None and not self._task.done():
             return
         pause = self._pause_seconds * (1 if self.has_changed else _IDLE_PAUSES)

@@ -115,14 +115,15 @@ def find_objection(
     urls: Mapping[int, str],
     directories: KnownDirectories,
     *,
-    is_empty: bool,
+    may_join: bool,
 ) -> str:
     """Return why this server must reject a connection, or "" to accept it.
 
     Without these checks, a server bootstrapped by mistake would carry on as a separate cluster.
+    `may_join` says whether this server is empty, or is already joining the sender's cluster.
     """
     theirs = hello.text
-    if theirs == _INVITATION and not is_empty and hello.sender not in urls:
+    if theirs == _INVITATION and not may_join and hello.sender not in urls:
         return (
             "it already has the state of another cluster, perhaps because it was started with "
             "`founders`. Start it with a new, empty directory and without `founders`"
@@ -279,7 +280,12 @@ class Members:
             if 0 < version < needed:
                 reason = explain_version(version, needed)
                 raise InvalidRequest(f"server {server_id} cannot join: {reason}")
-            applied_index, is_busy = await self._find_progress(server_id, url, wanted_index)
+            asked_at = loop.time()
+            answer, is_busy = await self._find_progress(server_id, url, wanted_index)
+            if answer is not None:
+                # The server was alive all this time, even if it was too busy to keep its streams.
+                heard_at += loop.time() - asked_at
+            applied_index = answer or 0
             if not is_busy:
                 busy_since = loop.time()
             if on_progress is not None:
@@ -310,17 +316,19 @@ class Members:
                     " remove it"
                 )
 
-    async def _find_progress(self, server_id: int, url: str, wanted_index: int) -> tuple[int, bool]:
-        """Return the index that a server has applied, or 0 if unknown, and whether it is busy.
+    async def _find_progress(
+        self, server_id: int, url: str, wanted_index: int
+    ) -> tuple[int | None, bool]:
+        """Return the index that a server has applied, or None if unknown, and whether it is busy.
 
         A busy server's kernel accepts the connection, but the server does not respond.
         """
         try:
             answer = await self.transport.ask(server_id, url, _INVITATION)
         except StepTimeout as error:
-            return 0, error.step.endswith("handshake")
+            return None, error.step.endswith("handshake")
         except (PeerRejected, OSError):
-            return 0, False
+            return None, False
         # The earliest releases report no index, so only the leader's view of their log counts.
         return int(answer) if answer.isdecimal() else wanted_index, False
 

@@ -47,6 +47,7 @@ async def answer(server_id: int, replica: Replica, log: list[bytes], is_strict: 
         digest=None,
         is_digest_shared=bool,
         propose=log.append,
+        is_joining=lambda: False,
         is_leader=bool,
     )
     check.ask()

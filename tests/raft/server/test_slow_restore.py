@@ -92,3 +92,36 @@ async def test_add_server_waits_for_a_busy_server_but_not_for_ever(responds_agai
             with pytest.raises(ProposalDropped, match="stopped responding"):
                 await adding
         assert server.status().servers[2].votes == responds_again
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reconnects", [True, False])
+@virtual
+async def test_a_late_answer_gives_a_new_server_time_to_reconnect(reconnects: bool) -> None:
+    async with Cluster(Counter, 1, timeout_seconds=5) as cluster:
+        server = await cluster.leader()
+        await cluster.start(2)
+        transport = server._find_run().transport
+        delays = [9]
+
+        async def answer(*_: object) -> str:
+            if delays:
+                await asyncio.sleep(delays.pop())
+                if reconnects:
+                    asyncio.get_running_loop().call_later(1, cluster.heal)
+            return str(server.status().commit_index)
+
+        def stall(*_: int) -> None:
+            if delays:
+                cluster.partition([2])
+                transport.ask = answer
+
+        cluster.slow_down_disk(2, 0.05)  # Keep it from catching up before the first question.
+        adding = server.add_server(2, cluster.url(2), timeout=60, on_progress=stall)
+        if reconnects:
+            await adding
+        else:
+            with pytest.raises(ProposalDropped, match="stopped responding"):
+                await adding
+        assert not delays
+        assert server.status().servers[2].votes == reconnects

@@ -206,6 +206,7 @@ def assemble(
     stack.callback(cluster_health.stop)
     metrics_page = MetricsPage(
         server.call_later,
+        server.scheduler.clock,
         partial(server_metrics, server),
         health.metrics,
         partial(tolerance_metrics, server),

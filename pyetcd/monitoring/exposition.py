@@ -1,10 +1,12 @@
 """Renders metrics in the Prometheus text format, using the official client library."""
 
 from collections.abc import Iterable, Iterator
+from copy import copy
 from itertools import accumulate
+from typing import Final
 
-from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 from prometheus_client import Metric as Family
+from prometheus_client import ProcessCollector, generate_latest
 from prometheus_client.core import (
     CounterMetricFamily,
     GaugeMetricFamily,
@@ -13,38 +15,74 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 from prometheus_client.utils import floatToGoString
 
+from pyetcd.base.scheduler import Steps
+from pyetcd.base.step_size import StepSize
 from pyetcd.monitoring.metric import Collect, Histogram, Metric
 from raft import Durations
 
+# The most rows of a counter or gauge in one step. Each row of a histogram is a step of its own.
+STEP_ROWS: Final[StepSize] = 40
 
-def exposition(functions: Iterable[Collect]) -> bytes:
-    """Render the metrics that `functions` yield, followed by the process metrics."""
-    registry = CollectorRegistry(auto_describe=False)
-    collector = _Collector(functions)
-    registry.register(collector)
-    ProcessCollector(registry=registry)
+
+def exposition(functions: Iterable[Collect]) -> Steps[bytes]:
+    """Render the metrics that `functions` yield, followed by the process metrics.
+
+    The first step reads all values, so that they describe one moment and agree with each other.
+    """
+    metrics = [_frozen(metric) for function in functions for metric in function()]
+    pieces = []
+    for metric in metrics:
+        for piece in _pieces(metric):
+            yield
+            pieces.append(piece)
+    yield
+    pieces.append(_render(ProcessCollector(registry=None)))
+    return b"".join(pieces)
+
+
+def _frozen(metric: Metric | Histogram) -> Metric | Histogram:
+    if isinstance(metric, Metric):
+        return metric._replace(rows=list(metric.rows))
+    rows = [(values, copy(durations)) for values, durations in metric.rows]
+    for _, durations in rows:
+        durations.counts = durations.counts.copy()
+    return metric._replace(rows=rows)
+
+
+def _pieces(metric: Metric | Histogram) -> Iterator[bytes]:
+    """Yield the text of a metric, a few rows at a time."""
+    rows, size = list(metric.rows), STEP_ROWS if isinstance(metric, Metric) else 1
+    for first in range(0, max(len(rows), 1), size):
+        part = metric._replace(rows=rows[first : first + size])  # type: ignore[arg-type]
+        text = _render(_OneMetric(part))
+        if first:
+            text = text.split(b"\n", 2)[2]  # Only the first piece has the HELP and TYPE lines.
+        elif _is_short_counter(metric):
+            name = metric.name.encode()
+            text = text.replace(b"# TYPE %b gauge\n" % name, b"# TYPE %b counter\n" % name)
+        yield text
+
+
+def _render(collector: Collector) -> bytes:
     # Strip the ".0" that the library appends to whole numbers, because scripts expect integers.
-    page = generate_latest(registry).replace(b".0\n", b"\n")
-    for name in collector.short_counters:
-        page = page.replace(b"# TYPE %b gauge\n" % name, b"# TYPE %b counter\n" % name)
-    return page
+    return generate_latest(collector).replace(b".0\n", b"\n")
 
 
-class _Collector(Collector):
-    def __init__(self, functions: Iterable[Collect]) -> None:
-        self._functions = functions
-        # Counters without a "_total" suffix. The library would append one, so they are rendered as
-        # gauges and their type is corrected afterwards.
-        self.short_counters: list[bytes] = []
+def _is_short_counter(metric: Metric | Histogram) -> bool:
+    """Return whether a counter lacks the suffix "_total".
+
+    The library would append it, so such a counter is rendered as a gauge, and its type corrected.
+    """
+    is_counter = isinstance(metric, Metric) and metric.kind == "counter"
+    return is_counter and not metric.name.endswith("_total")
+
+
+class _OneMetric(Collector):
+    def __init__(self, metric: Metric | Histogram) -> None:
+        self._metric = metric
 
     def collect(self) -> Iterator[Family]:
-        for function in self._functions:
-            for metric in function():
-                if isinstance(metric, Metric) and metric.kind == "counter":
-                    if not metric.name.endswith("_total"):
-                        self.short_counters.append(metric.name.encode())
-                        metric = metric._replace(kind="gauge")
-                yield _family(metric)
+        yield _family(self._metric)
 
 
 def _family(metric: Metric | Histogram) -> Family:
@@ -54,7 +92,8 @@ def _family(metric: Metric | Histogram) -> Family:
             total = durations.total_seconds * metric.units
             histogram.add_metric(values, _buckets(durations, metric.units), total)
         return histogram
-    create = CounterMetricFamily if metric.kind == "counter" else GaugeMetricFamily
+    is_counter = metric.kind == "counter" and not _is_short_counter(metric)
+    create = CounterMetricFamily if is_counter else GaugeMetricFamily
     family = create(metric.name, metric.text, labels=metric.labels)
     for values, value in metric.rows:
         family.add_metric(values, value)

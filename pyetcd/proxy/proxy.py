@@ -75,6 +75,7 @@ class Forwarder:
         self._counts = metrics.Counts()
         self._metrics = MetricsPage(
             asyncio.get_running_loop().call_later,
+            time.perf_counter,
             partial(metrics.proxy_metrics, self._counts, endpoints),
             partial(certificate_metrics, *certificates),
         )

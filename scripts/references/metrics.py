@@ -10,6 +10,7 @@ from urllib.request import ProxyHandler, build_opener
 
 from prometheus_client import ProcessCollector
 
+from pyetcd.base.scheduler import Steps
 from pyetcd.monitoring import exposition
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.monitoring.metric import Collect, Histogram, Metric
@@ -77,8 +78,9 @@ def _collect() -> list[Metric | Histogram]:
     """Return all metrics. The text at /metrics is not enough, since it omits unused labels."""
     found: list[Metric | Histogram] = []
 
-    def record(functions: list[Collect]) -> bytes:
+    def record(functions: list[Collect]) -> Steps[bytes]:
         found.extend(metric for function in functions for metric in function())
+        yield
         return b""
 
     logging.disable(logging.WARNING)

@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+import pyetcd.monitoring.exposition  # noqa: F401 (otherwise the first page comes later)
 from pyetcd.monitoring.cluster_health import ClusterHealth
 from pyetcd.monitoring.disk_probes import ScrapeProbes
 from pyetcd.monitoring.prometheus import MetricsPage
@@ -30,8 +31,7 @@ def test_checks_that_depend_on_disks_probe_all_of_them(path: str, probes: list[b
 @virtual
 async def test_scrapes_probe_the_local_disk_at_most_every_ten_seconds() -> None:
     server = Mock(call_later=asyncio.get_running_loop().call_later)
-    page = MetricsPage(lambda _, answer: answer(), on_scrape=ScrapeProbes(server).on_scrape)
-    page._answer = page._waiting.clear
+    page = MetricsPage(server.call_later, float, on_scrape=ScrapeProbes(server).on_scrape)
     for _ in range(5):
         page.get(Mock())
         await asyncio.sleep(3)

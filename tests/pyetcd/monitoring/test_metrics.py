@@ -3,12 +3,14 @@
 import sys
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import count
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-import pyetcd.monitoring.exposition  # noqa: F401 (otherwise the first page comes later)
-from pyetcd.monitoring import metrics
+from pyetcd.base.scheduler import SLICE_SECONDS, finish
+from pyetcd.monitoring import exposition, metrics
+from pyetcd.monitoring.metric import Histogram, counters, gauge
 from pyetcd.monitoring.metrics import server_metrics
 from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.server.cluster.membership import Membership
@@ -69,7 +71,9 @@ def scrape(server: MeasuredServer, requests: KeyRequests) -> dict[str, float]:
     """Return the values by name and labels, as Prometheus' own parser reads them."""
     timers = Timers()
     functions = partial(server_metrics, server), partial(v2_metrics, server.store, requests)
-    wire = Wire(MetricsPage(timers.call_later, *functions).get).send(request("POST", "/metrics"))
+    wire = Wire(MetricsPage(timers.call_later, float, *functions).get).send(
+        request("POST", "/metrics")
+    )
     timers.run()
     response = wire.response()
     assert response.status == 200
@@ -84,16 +88,89 @@ def scrape(server: MeasuredServer, requests: KeyRequests) -> dict[str, float]:
 def test_metrics_are_computed_once_per_iteration():
     """Otherwise, some connections with many requests would keep a member busy."""
     timers, calls = Timers(), []
-    page = MetricsPage(timers.call_later, lambda: iter(calls.append(1) or ()))
+    page = MetricsPage(timers.call_later, float, lambda: iter(calls.append(1) or ()))
     wire = Wire(page.get).send(request("GET", "/metrics") * 5)
     timers.run()
     assert [response.status for response in wire.responses()] == [200] * 5
     assert len(calls) == 1
 
 
+def test_page_has_the_values_of_one_moment_and_one_heading_for_each_metric(monkeypatch):
+    monkeypatch.setattr(exposition, "STEP_ROWS", 2)
+    calls, durations = {"a": 1, "b": 2, "c": 3}, Durations((1.0,))
+    durations.add(0.5)
+
+    def collect():
+        yield counters("calls", "Two\nlines.", ("to",), (((to,), calls[to]) for to in calls))
+        yield counters("unused_total", "No rows.", ("to",), [])
+        yield Histogram("waits", "Waits.", ("to",), [(("a",), durations), (("b",), durations)])
+
+    steps = exposition.exposition([collect])
+    next(steps)
+    calls.update(c=4, d=5)
+    durations.add(2)
+    waits = """waits_bucket{le="1",to="%s"} 1
+waits_bucket{le="+Inf",to="%s"} 1
+waits_count{to="%s"} 1
+waits_sum{to="%s"} 0.5
+"""
+    assert finish(steps).decode().partition("# HELP process_")[0] == (
+        "# HELP calls Two\\nlines.\n# TYPE calls counter\n"
+        'calls{to="a"} 1\ncalls{to="b"} 2\ncalls{to="c"} 3\n'
+        "# HELP unused_total No rows.\n# TYPE unused_total counter\n"
+        "# HELP waits Waits.\n# TYPE waits histogram\n"
+        f"{waits.replace('%s', 'a')}{waits.replace('%s', 'b')}"
+    )
+
+
+def test_each_time_slice_renders_only_a_part_of_a_large_metric(monkeypatch):
+    rendered, render = [], exposition.generate_latest
+    monkeypatch.setattr(
+        exposition, "generate_latest", lambda part: rendered.append(render(part)) or rendered[-1]
+    )
+    rows = [((str(number),), 1) for number in range(400)]
+    timers, clock = Timers(), count(step=SLICE_SECONDS).__next__
+    page = MetricsPage(timers.call_later, clock, lambda: iter([counters("c", "", ("n",), rows)]))
+    wire = Wire(page.get).send(request("GET", "/metrics"))
+    while timers.callbacks:
+        rendered.clear()
+        timers.callbacks.pop(0)[1]()
+        assert b"".join(rendered).count(b"\n") < 100
+    assert wire.response().body.count(b"\nc{") == 400
+
+
+@pytest.mark.parametrize("is_first_gone", [False, True])
+def test_scrape_during_another_one_gets_newer_values(is_first_gone: bool):
+    timers, clock, values = Timers(), count(step=SLICE_SECONDS).__next__, [1]
+    page = MetricsPage(timers.call_later, clock, lambda: iter([gauge("g", "", values.pop())]))
+    first = Wire(page.get).send(request("GET", "/metrics"))
+    while values:
+        timers.callbacks.pop(0)[1]()
+    values.append(2)
+    later = [Wire(page.get).send(request("GET", "/metrics")) for _ in range(2)]
+    if is_first_gone:
+        first.disconnect()
+    timers.run()
+    assert is_first_gone or b"\ng 1\n" in first.response().body
+    assert [b"\ng 2\n" in wire.response().body for wire in later] == [True, True]
+
+
+def test_failing_metric_does_not_affect_the_next_scrape():
+    timers, values = Timers(), []
+    page = MetricsPage(timers.call_later, float, lambda: iter([gauge("g", "", values[0])]))
+    Wire(page.get).send(request("GET", "/metrics"))
+    timers.run()
+    values.append(1)
+    wire = Wire(page.get).send(request("GET", "/metrics"))
+    timers.run()
+    assert wire.response().status == 200
+
+
 def test_failing_metric_closes_the_connection():
     timers = Timers()
-    wire = Wire(MetricsPage(timers.call_later, lambda: 1 / 0).get).send(request("GET", "/metrics"))
+    wire = Wire(MetricsPage(timers.call_later, float, lambda: 1 / 0).get).send(
+        request("GET", "/metrics")
+    )
     timers.run()
     assert [type(bug) for bug in wire.settle().crashes] == [ZeroDivisionError]
     assert wire.lost

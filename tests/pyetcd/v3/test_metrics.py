@@ -43,7 +43,7 @@ def test_metric_names_match_etcd_3():
     client.member.v3_state.alarms.add(Alarm(10, AlarmType.NOSPACE))
     metrics = partial(v3_metrics, server, client.member.v3_state, counts)
     timers = Timers()
-    wire = Wire(MetricsPage(timers.call_later, metrics).get).send(request("GET", "/metrics"))
+    wire = Wire(MetricsPage(timers.call_later, float, metrics).get).send(request("GET", "/metrics"))
     timers.run()
     body = wire.response().body
     figures = {

@@ -55,7 +55,7 @@ def compilation(directory):
     return {"ext_modules": extensions(directory), "cmdclass": {"build_ext": command}}
 
 
-PROGRAMS = {"pyetcd": "pyetcd.__main__:main", "pyetcdctl": "pyetcd.ctl:main"}
+PROGRAMS = {"pyetcd": "pyetcd.__main__:run_as_process", "pyetcdctl": "pyetcd.ctl:main"}
 if is_set("PYETCD_AS_ETCD"):
     PROGRAMS |= {
         "etcd": PROGRAMS["pyetcd"],

@@ -24,5 +24,17 @@ def main() -> None:
     cli.main()
 
 
+def run_as_process() -> None:
+    """Run `main` in a process that exits afterwards, and skip Python's last garbage collection.
+
+    That collection would visit every key. It flushes nothing, because a member closes its files
+    when it stops, and the exit handlers still run.
+    """
+    try:
+        main()
+    finally:
+        gc.freeze()
+
+
 if __name__ == "__main__":
-    main()
+    run_as_process()

@@ -361,6 +361,41 @@ def test_die_logs_the_error_and_exits_with_status_1(tmp_path: Path):
     assert "the disk is broken" in done.stderr
 
 
+# Leaves a cycle that only the last collection can find, and output that is not flushed yet.
+WITH_GARBAGE = """
+import atexit, gc, os, runpy, sys
+from pyetcd import __main__ as entry, cli
+
+class Cycle:
+    def __del__(self, write=os.write):
+        write(2, b"collected")
+
+def main():
+    cycle = Cycle()
+    cycle.itself = cycle
+    atexit.register(print, "exit handler")
+    print("buffered")
+    sys.exit(3)
+
+cli.main = main
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("call", "is_collected"),
+    [
+        ("entry.run_as_process()", False),
+        ("runpy.run_path(entry.__file__, run_name='__main__')", False),
+        ("entry.main()", True),
+    ],
+)
+def test_only_the_command_skips_the_last_collection(tmp_path: Path, call: str, is_collected: bool):
+    done = execute("-c", WITH_GARBAGE + call, cwd=tmp_path)
+    assert (done.returncode, done.stdout) == (3, "buffered\nexit handler\n")
+    assert ("collected" in done.stderr) == is_collected
+
+
 @pytest.fixture
 def member(tmp_path: Path) -> Iterator[Member]:
 

@@ -45,7 +45,7 @@ def build_wheel(directory: Path, **variables: str) -> dict[str, str]:
 @pytest.mark.slow
 def test_wheel_contains_the_sources_and_the_pyetcd_commands(tmp_path):
     programs = build_wheel(tmp_path)
-    assert programs == {"pyetcd": "pyetcd.__main__:main", "pyetcdctl": "pyetcd.ctl:main"}
+    assert programs == {"pyetcd": "pyetcd.__main__:run_as_process", "pyetcdctl": "pyetcd.ctl:main"}
 
 
 @pytest.mark.slow

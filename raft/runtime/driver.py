@@ -123,6 +123,10 @@ class Driver:
         """Call `done` once the state machine holds everything committed before this call."""
         self._new_reads.append(done)
 
+    def retry_reads(self) -> None:
+        """Repeat the request for unconfirmed reads at the next `pump`, as it may have been lost."""
+        self._ticks_since_request = self._read_retry_ticks
+
     def save_snapshot(self, given_up: Callable[[], None] = lambda: None) -> bool:
         """Start saving a snapshot of the current state.
 

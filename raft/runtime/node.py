@@ -247,7 +247,9 @@ class Node:
         self._report(partial(self.core.report_unreachable, server_id))
 
     def report_reachable(self, server_id: int) -> None:
-        """Report a new connection to a server, so that the leader sends to it immediately."""
+        """Report a new connection to a server, so that what it has missed is sent immediately."""
+        if self.core.leader in (server_id, 0):
+            self._driver.retry_reads()
         if server_id in self._snapshot_waits:
             timer, _ = self._snapshot_waits.pop(server_id)
             if timer.when() > self._loop.time():

@@ -8,7 +8,15 @@ import pytest
 
 from raft import ADD_VOTER, Change, ConfigChange, Envelope, Leadership, ProposalDropped, Stopped
 from raft.errors import NotLeader
-from raft.messages import Heartbeat, HeartbeatResponse, InstallSnapshot, PreVote, ProbeDisk, Propose
+from raft.messages import (
+    Heartbeat,
+    HeartbeatResponse,
+    InstallSnapshot,
+    PreVote,
+    ProbeDisk,
+    Propose,
+    ReadIndex,
+)
 from raft.runtime.disk_threads import DiskThread
 from raft.storage.snapshots import read_snapshot
 from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World, in_loop
@@ -93,6 +101,25 @@ async def test_message_gets_an_immediate_response_unless_a_batch_is_pending(tmp_
         if isinstance(envelope.message, Propose)
     ]
     assert proposals == [[(1, b"x"), (1, b"y")]]
+    await world.stop()
+
+
+@virtual
+async def test_waiting_read_is_repeated_once_when_the_leader_becomes_reachable(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=100_000).start()
+    node = world.node
+
+    async def requests_after_reaching(server_id: int) -> int:
+        node.report_reachable(server_id)
+        await asyncio.sleep(10 * TICK_SECONDS)
+        return sum(isinstance(envelope.message, ReadIndex) for envelope in world.sent)
+
+    node.receive([Envelope(2, 1, 1, Heartbeat(0, 0))])
+    assert await requests_after_reaching(2) == 0
+    node.read_index(lambda: None)
+    assert await requests_after_reaching(3) == 1
+    assert await requests_after_reaching(2) == 2
+    assert await requests_after_reaching(3) == 2
     await world.stop()
 
 

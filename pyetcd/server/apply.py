@@ -215,6 +215,8 @@ class Applier:
         self.on_slow_apply = on_slow_apply
         self.before_apply = before_apply
         self.before_restore = before_restore
+        # Called when a snapshot begins
+        self.before_capture: Callable[[], object] = _ignore
         # The callbacks for some classes of commands, which receive a command, its user and result
         self.on_command: dict[type[Command], Callable[[Command, str, Result], None]] = {}
         # How long the last removal of expired keys took
@@ -526,6 +528,7 @@ class Applier:
     # -------------------------------------------------------------------------------- snapshots
 
     def capture(self) -> Iterator[bytes]:
+        self.before_capture()
         head = encode_head(self.cluster)
         parts: list[Iterable[bytes]] = [state.capture() for state in self.states]
         parts.insert(1, capture_ancestry(self.ancestry))

@@ -113,6 +113,8 @@ class Shipper:
         self._is_stopping = False
         self._wake = asyncio.Event()
         recent.on_filling = self._wake.set
+        # After a crash, this member could no longer ship the entries that a snapshot has replaced.
+        server.applier.before_capture = self._wake.set
         # True if there is no chain that this member can continue
         self.needs_full_backup = False
         # Every write acknowledged before this Unix time is restorable.
@@ -120,7 +122,7 @@ class Shipper:
         self.failures = Failures(f"could not ship changes to the backup in {catalog.location}")
 
     async def run(self) -> None:
-        """Ship at every interval, and sooner if the buffer fills quickly."""
+        """Ship at every interval, and sooner if the buffer fills quickly or a snapshot begins."""
         await self._server.ready.wait()
         while True:
             self._wake.clear()

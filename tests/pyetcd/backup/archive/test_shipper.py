@@ -53,6 +53,27 @@ def test_follower_that_stops_after_a_long_idle_time_ships_the_last_changes() -> 
         assert restored_content(cluster.storage.restore()) == cluster.content()
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("servers", [1, 3])
+def test_crash_just_after_a_snapshot_leaves_no_gap(servers: int) -> None:
+    with BackedUpCluster(servers, changes=5, snapshot_count=12, catch_up_entries=0) as cluster:
+        cluster.run(11)
+        core = cluster.leader.server.node.core
+        for _ in range(2):
+            before = core.snapshot_index
+            while core.snapshot_index == before:
+                cluster.write(0.2)
+        for member in cluster.running():
+            cluster.kill(member)
+        cluster.restart()
+        cluster.run(3)
+        cluster.write(1)
+        cluster.run(6)
+        [first] = cluster.storage.backups
+        restored = cluster.storage.restore(start=first.name.file)
+        assert (restored_content(restored), restored.problems) == (cluster.content(), [])
+
+
 def test_deleted_change_files_are_shipped_again() -> None:
     with BackedUpCluster(1, interval=10**9) as cluster:
         cluster.write(2)

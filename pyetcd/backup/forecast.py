@@ -17,6 +17,10 @@ TOO_LARGE: Final = (
     " cannot be undone once the cluster has started; to choose a smaller step, restore again with"
     " --bump-revision=N --mark-compacted"
 )
+STOP_LOCK_HOLDERS: Final = (
+    "stop the services that use locks or elections before the restored cluster starts, or two of"
+    " them may hold the same lock"
+)
 RESTART_SERVICES: Final = (
     "restart the services that use this cluster once it is running: a restore cancels their"
     " watches, and many libraries then keep outdated values without reporting an error"
@@ -51,5 +55,5 @@ def forecast(
         first = bump.apply(0, first)
         remarks = [] if has_evidence else [NO_EVIDENCE]
         is_too_large = any(map(exceeds_32_bits, bump.known, first))
-    remarks.insert(0, RESTART_SERVICES)
+    remarks = [STOP_LOCK_HOLDERS, RESTART_SERVICES, *remarks]
     return first.revision, [*remarks, TOO_LARGE] if is_too_large else remarks

@@ -20,7 +20,7 @@ from pyetcd.backup.backup import create_members, skip_past
 from pyetcd.backup.creating import Target, require_empty
 from pyetcd.backup.errors import BackupError
 from pyetcd.backup.evidence import NewestBackup
-from pyetcd.backup.forecast import RESTART_SERVICES
+from pyetcd.backup.forecast import RESTART_SERVICES, STOP_LOCK_HOLDERS
 from pyetcd.base.parsers.backup_location import S3Url
 from pyetcd.base.parsers.moment import show_with_offset
 from pyetcd.base.system.logs import NOTICE
@@ -66,6 +66,7 @@ def restore_newest(
     be lost, since those cases need an operator's decision. A failed restore leaves no files behind.
     """
     require_empty(target)
+    log.log(NOTICE, "%s", STOP_LOCK_HOLDERS)
     restored = read_archive(open_location(location, stop=stop))
     if restored.problems:
         raise BackupError(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.backup.forecast import NO_EVIDENCE, RESTART_SERVICES
+from pyetcd.backup.forecast import NO_EVIDENCE, RESTART_SERVICES, STOP_LOCK_HOLDERS
 from pyetcd.ctl.restore import USUAL_FLAGS
 from scripts.harness.processes import OTHER_SERVER, Cluster
 
@@ -52,7 +52,7 @@ def test_saved_snapshot_is_restored_to_three_members(tmp_path: Path) -> None:
     restored = ctl("snapshot", "restore", "file", *flags, "--data-dir", "new", cwd=tmp_path)
     assert (restored.returncode, restored.stderr) == (
         0,
-        f"{USUAL_FLAGS}\n{RESTART_SERVICES}\n{NO_EVIDENCE}\n",
+        f"{USUAL_FLAGS}\n{STOP_LOCK_HOLDERS}\n{RESTART_SERVICES}\n{NO_EVIDENCE}\n",
     )
     assert restored.stdout.count("of cluster") == 3
     with new:

@@ -21,7 +21,7 @@ from pyetcd.deployment.apply.plan import (
     make_plan,
 )
 from pyetcd.deployment.apply.remote import StepFailed
-from pyetcd.deployment.apply.restore import Backup, check_restore, restore
+from pyetcd.deployment.apply.restore import MOVE, Backup, check_restore, restore
 from pyetcd.deployment.apply.rollout import Options, Rollout
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.layout import SETTINGS
@@ -29,6 +29,9 @@ from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.rotation import TRUSTING
 from pyetcd.protocol.majority import is_majority
 
+_STOP_LOCK_HOLDERS: Final = (
+    "Stop the services that use locks or elections first, or two of them may hold the same lock."
+)
 _NO_AUTHENTICATION: Final = (
     "Warning: authentication is disabled in the restored data, so every client certificate now has"
     " full access. Create root and the other users, and run `pyetcdctl auth enable`."
@@ -154,6 +157,8 @@ class Run:
             f"{backup.plan}.\nThe current data stays on each machine, in the data"
             " directory's set-aside folder."
         )
+        if MOVE not in backup.flags:  # A planned move loses no write, and thus no lock.
+            warning += f"\n{_STOP_LOCK_HOLDERS}"
         self._check_links(survey, steps)
         self._propose(survey, [*steps, *former], warning)
         self._connections.claim(survey)

@@ -24,4 +24,5 @@ from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS as STEP
 )
 def test_remarks(skipped: int, bump: Bump, has_evidence: bool, remarks: list[str]) -> None:
     found = forecast.forecast(Revisions(5, 5), skipped, bump, has_evidence=has_evidence)
-    assert found[1] == ([forecast.RESTART_SERVICES, *remarks] if skipped else remarks)
+    for_services = [forecast.STOP_LOCK_HOLDERS, forecast.RESTART_SERVICES]
+    assert found[1] == ([*for_services, *remarks] if skipped else remarks)

@@ -120,6 +120,7 @@ def test_restore_skips_all_known_revisions_and_reports_what_it_changes(
     }
     for text in ("revision 1; any later writes are lost", "must log in again", "admits only root"):
         assert text in caplog.text
+    assert "stop the services that use locks" in caplog.messages[0]
 
 
 def test_member_in_memory_is_not_restored(tmp_path: Path) -> None:

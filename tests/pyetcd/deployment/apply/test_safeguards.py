@@ -643,6 +643,17 @@ def test_a_restore_that_cannot_work_stops_no_member(lab: Lab) -> None:
 
 
 @pytest.mark.slow
+def test_plan_of_a_restore_says_to_stop_lock_holders_unless_it_is_a_move(lab: Lab) -> None:
+    lab.deploy()
+    advice = "Stop the services that use locks"
+    assert advice in lab.run("--restore --dry-run").output
+    assert advice in lab.apply("--restore").output.partition("Testing the backup")[0]
+    move = lab.run("--restore --bump-revision=0 --dry-run").output
+    assert "continues from their last write" in move
+    assert advice not in move
+
+
+@pytest.mark.slow
 def test_a_restore_that_fails_late_starts_the_members_that_were_in_use(lab: Lab) -> None:
     lab.deploy()
     lab.world.host(1).process = None

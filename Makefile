@@ -387,6 +387,7 @@ bench: $(MEASURED)
 	$(MEASURE) scripts.bench.aged $(BESIDE)
 	$(MEASURE) scripts.bench.fleet $(BESIDE)
 	$(MEASURE) scripts.bench.go_requests $(BESIDE)
+	$(MEASURE) scripts.bench.restarts $(BESIDE)
 
 # Reports where a client library does worse than on etcd; needs root. It continues from the results in
 # build/client-faults. For the options, run `make client-faults ARGS=--help`.

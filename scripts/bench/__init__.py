@@ -2,6 +2,7 @@
 
 failover       how long writes pause after faults, and what client libraries notice of them
 fleet          the CPU time, disk writes and memory that idle services with leases cost
+restarts       how long idle services need to receive events again after a rolling restart
 logins         the leases that services with passwords lose when small members restart
 go_requests    throughput and CPU time per request under etcd's Go client
 clients        the Python client, beside aetcd and python-etcd3

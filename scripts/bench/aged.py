@@ -6,6 +6,7 @@ a second as an hour. The keys have values of 100 bytes, and are overwritten in t
 
 import argparse
 import os
+import ssl
 import subprocess
 import sys
 import time
@@ -26,12 +27,12 @@ _WITH_SHORT_HOUR: Final = (
 )
 
 
-def age(cluster: Cluster, keys: int, hours: int) -> None:
+def age(cluster: Cluster, keys: int, hours: int, tls: ssl.SSLContext | None = None) -> None:
     for first in range(0, hours * WRITES_PER_HOUR, WRITES_PER_HOUR):
         began = time.monotonic()
         names = (b"status/%06d" % ((first + count) % keys) for count in range(WRITES_PER_HOUR))
         puts = (framed(PutRequest(name, os.urandom(50).hex().encode())) for name in names)
-        call(cluster.members[0], v3.PUT, puts)
+        call(cluster.members[0], v3.PUT, puts, tls)
         time.sleep(max(began + 1 - time.monotonic(), 0))
 
 

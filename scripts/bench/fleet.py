@@ -10,7 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from statistics import mean
@@ -84,10 +84,10 @@ def main() -> None:
 
 def measure_plain(program: Path, command: list[str], services: int, seconds: float) -> str:
     """Return the cells of a row, for a cluster without TLS and backups."""
-    with running_cluster(command, 3) as cluster, fleet(program, cluster, services) as count_lost:
+    with running_cluster(command, 3) as cluster, fleet(program, cluster, services) as processes:
         usage = measure_usage(cluster, seconds)
         find_leader(cluster).kill()
-        return f"{usage.cells()} | {count_lost()}"
+        return f"{usage.cells()} | {count_lost(processes)}"
 
 
 def measure_init(program: Path, command: list[str], services: int, seconds: float) -> str:
@@ -95,7 +95,7 @@ def measure_init(program: Path, command: list[str], services: int, seconds: floa
     with tempfile.TemporaryDirectory(prefix="bench-") as directory:
         with (
             InitCluster(Path(directory), command=command) as cluster,
-            fleet(program, cluster, services) as count_lost,
+            fleet(program, cluster, services) as processes,
         ):
             leader = cluster.leader()
             assert isinstance(leader, DeployedMember)
@@ -104,7 +104,7 @@ def measure_init(program: Path, command: list[str], services: int, seconds: floa
             size = backup_bytes(leader)
             growth = (size - before) / (time.monotonic() - started) * DAY_SECONDS
             leader.kill()
-            lost = count_lost()
+            lost = count_lost(processes)
         restore = restore_seconds(leader.backup_dir, Path(directory, "restored"))
     return (
         f"{usage.cells()} | {lost} | {growth / 1e9:.2f} GB"
@@ -117,16 +117,16 @@ def measure_init_with_etcd(program: Path, command: list[str], services: int, sec
     with (
         tempfile.TemporaryDirectory(prefix="bench-") as directory,
         EtcdInitCluster(Path(directory), command) as cluster,
-        fleet(program, cluster, services) as count_lost,
+        fleet(program, cluster, services) as processes,
     ):
         usage = measure_usage(cluster, seconds)
         cluster.leader().kill()
-        return f"{usage.cells()} | {count_lost()} | |"
+        return f"{usage.cells()} | {count_lost(processes)} | |"
 
 
 @contextmanager
-def fleet(program: Path, cluster: Cluster, services: int) -> Iterator[Callable[[], int]]:
-    """Run the services. Yield a function that outwaits their TTL and counts the lost leases."""
+def fleet(program: Path, cluster: Cluster, services: int) -> Iterator[list[subprocess.Popen[str]]]:
+    """Run the services, and yield their processes."""
     arguments, rate = [f"-ttl={TTL_SECONDS}"], STARTS_PER_SECOND
     if isinstance(cluster, InitCluster):
         admin, rate = cluster.admin, TLS_STARTS_PER_SECOND
@@ -134,12 +134,6 @@ def fleet(program: Path, cluster: Cluster, services: int) -> Iterator[Callable[[
         arguments += [f"-key={admin.key_file}"]
     arguments += [member.client_url for member in cluster.members]
     processes: list[subprocess.Popen[str]] = []
-
-    def count_lost() -> int:
-        if processes:
-            time.sleep(TTL_SECONDS + RENEWAL_SECONDS)
-        return sum(int(go_load.result(process)) for process in processes)
-
     with ExitStack() as stack:
         for first in range(0, services, SERVICES_PER_PROCESS):
             count = min(services - first, SERVICES_PER_PROCESS)
@@ -147,7 +141,14 @@ def fleet(program: Path, cluster: Cluster, services: int) -> Iterator[Callable[[
             starting = go_load.running(program, f"-services={count}", f"-ramp={ramp}s", *arguments)
             processes.append(stack.enter_context(starting))
         time.sleep(RENEWAL_SECONDS)  # Leave out each service's first renewal.
-        yield count_lost
+        yield processes
+
+
+def count_lost(processes: list[subprocess.Popen[str]]) -> int:
+    """Outwait the TTL of the services, and return how many leases they have lost."""
+    if processes:
+        time.sleep(TTL_SECONDS + RENEWAL_SECONDS)
+    return sum(int(go_load.result(process)) for process in processes)
 
 
 def measure_usage(cluster: Cluster, seconds: float) -> Usage:

@@ -6,6 +6,7 @@ Each row has a new member. Its memory is that of the process.
 import argparse
 import itertools
 import math
+import ssl
 from collections.abc import Callable, Iterable
 from typing import Final
 
@@ -26,9 +27,11 @@ VALUE: Final = b"v" * 256
 GRANT: Final = "/etcdserverpb.Lease/LeaseGrant"
 
 
-def call(member: Member, path: str, requests: Iterable[bytes]) -> None:
+def call(
+    member: Member, path: str, requests: Iterable[bytes], tls: ssl.SSLContext | None = None
+) -> None:
     """Send all these requests."""
-    client = Calls(address(member), headers(path), iter(requests), STREAMS)
+    client = Calls(address(member), headers(path), iter(requests), STREAMS, tls=tls)
     run([client], math.inf)
 
 

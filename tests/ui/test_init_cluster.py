@@ -86,7 +86,7 @@ def test_certificate_user_is_offered_only_what_it_may_do_and_survives_a_member(i
                 "nav => nav.scrollWidth <= nav.clientWidth"
             )
         open_view(page, "Cluster")
-        page.get_by_text("pyetcd init move").wait_for()
+        page.get_by_text("read the log of").get_by_text("and start it").wait_for()
         page.get_by_role("button", name="Make leader").wait_for()
         assert not {"Add member", "Change URLs", "Remove"} & buttons(page)
         open_view(page, "Locks")

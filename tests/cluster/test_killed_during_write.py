@@ -1,4 +1,7 @@
-"""A member restarts before the last write of the killed process has ended."""
+"""A member restarts before the last write of the killed process has ended.
+
+That write could otherwise reach the disk after the writes of the new process, and overwrite them.
+"""
 
 import os
 import shutil
@@ -6,70 +9,65 @@ import signal
 import subprocess
 import threading
 from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
 
 from scripts.harness.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, wait_for
 
-BLKIO = Path("/sys/fs/cgroup/blkio")
-ROUNDS = 3
-# A write of one block of 4 KiB takes three seconds, which is longer than a start.
-SLOW_BYTES_PER_SECOND = 1_365
-
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(180),
     pytest.mark.skipif(OTHER_SERVER, reason="checks the log lines of pyetcd"),
     pytest.mark.skipif(
-        os.getuid() != 0 or not BLKIO.is_dir() or shutil.which("mkfs.ext4") is None,
-        reason="needs root, cgroup v1 and ext4 to slow down the disk of one process",
+        os.getuid() != 0 or shutil.which("mkfs.ext4") is None,
+        reason="needs root and ext4 to stall a disk",
     ),
 ]
 
 
-class Disk:
-    """A file system that can be slow for single processes."""
-
-    def __init__(self, directory: Path) -> None:
-        self.path = directory / "disk"
-        self.path.mkdir()
-        image = directory / "image"
-        with image.open("wb") as file:
-            file.truncate(128 * 1024 * 1024)
-        _run("mkfs.ext4", "-q", "-b", "4096", str(image))
-        self._loop = Path(_run("losetup", "--find", "--show", str(image)))
-        _run("mount", str(self._loop), str(self.path))
-        self._group = BLKIO / f"test-{os.getpid()}"
-        self._group.mkdir()
-        device = Path(f"/sys/block/{self._loop.name}/dev").read_text().strip()
-        throttle = self._group / "blkio.throttle.write_bps_device"
-        throttle.write_text(f"{device} {SLOW_BYTES_PER_SECOND}")
-
-    def slow_down(self, pid: int) -> None:
-        (self._group / "cgroup.procs").write_text(str(pid))
-
-    def close(self) -> None:
-        _run("umount", str(self.path))
-        _run("losetup", "--detach", str(self._loop))
-        self._group.rmdir()
-
-
-def _run(*command: str) -> str:
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
+@contextmanager
+def file_system(path: Path, mebibytes: int) -> Iterator[Path]:
+    """Mount a new file system, whose image lies beside it."""
+    image = path.with_suffix(".image")
+    path.mkdir()
+    with image.open("wb") as file:
+        file.truncate(mebibytes << 20)
+    subprocess.run(["mkfs.ext4", "-q", "-b4096", "-Elazy_itable_init=0", image], check=True)
+    subprocess.run(["mount", "-o", "loop,noatime", image, path], check=True)
+    try:
+        yield path
+    finally:
+        subprocess.run(["umount", "--lazy", path], check=True)
 
 
 @pytest.fixture
-def disk(tmp_path: Path) -> Iterator[Disk]:
-    disk = Disk(tmp_path)
-    yield disk
-    disk.close()
+def disk(tmp_path: Path) -> Iterator[Path]:
+    with (
+        file_system(tmp_path / "outer", 256) as outer,
+        file_system(outer / "inner", 128) as inner,
+    ):
+        yield inner
 
 
-def is_writing(pid: int) -> bool:
-    """Return whether a thread of the process waits for the disk."""
+@contextmanager
+def stalled(disk: Path) -> Iterator[None]:
+    """Let the disk accept writes but not complete them, by freezing the file system of its image."""
+    # The shell thaws it when its input is closed, which also happens if pytest is killed.
+    script = 'trap "" INT TERM; fsfreeze --freeze "$0" && echo; read _; fsfreeze --unfreeze "$0"'
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(["sh", "-c", script, disk.parent], start_new_session=True, **pipes) as sh:
+        assert sh.stdout.readline() == b"\n"
+        yield
+
+
+def is_writing(pid: int, disk: Path) -> bool:
+    """Return whether the disk has a write in flight, and a thread of the process is waiting."""
+    device = disk.stat().st_dev
+    counts = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/inflight").read_text()
     stats = (path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/stat"))
-    return any(stat.rpartition(")")[2].split()[0] == "D" for stat in stats)
+    return counts.split()[1] != "0" and any(stat.rpartition(") ")[2][0] == "D" for stat in stats)
 
 
 def try_to_put(member: Member, value: str) -> None:
@@ -79,26 +77,27 @@ def try_to_put(member: Member, value: str) -> None:
         pass
 
 
-def test_restart_during_last_write_loses_no_acknowledged_write(disk: Disk) -> None:
-    with Cluster(disk.path, size=1) as cluster:
+def test_restart_during_last_write_loses_no_acknowledged_write(tmp_path: Path, disk: Path) -> None:
+    cluster = Cluster(tmp_path, size=1, flags=["--data-dir", str(disk / "data")])
+    with cluster, ExitStack() as stack:
         (member,) = cluster.members
-        for number in range(ROUNDS):
-            killed = member.process
-            assert killed is not None
-            disk.slow_down(killed.pid)
-            client = threading.Thread(target=try_to_put, args=(member, f"unanswered {number}"))
+        assert member.put("key", "first").status == 201
+        # Leave the kernel nothing of its own to write.
+        subprocess.run(["sync", "--file-system", disk], check=True)
+        with stalled(disk):
+            client = threading.Thread(target=try_to_put, args=(member, "unanswered"))
             client.start()
-            wait_for(lambda pid=killed.pid: is_writing(pid), 10, "a write")
+            stack.callback(client.join)
+            wait_for(lambda: is_writing(member.process.pid, disk), 30, "a write")
+            killed, member.process = member.process, None
             killed.send_signal(signal.SIGKILL)
-            member.process = None
+            stack.callback(killed.wait)
             member.start()
-            member.wait_serving()
-            assert member.put("key", f"acknowledged {number}").status in (200, 201)
-            killed.wait()
-            client.join()
-            member.kill()
-            member.start()
-            member.wait_serving()
-            assert member.value("key") == f"acknowledged {number}"
-        # On a busy machine, a write can end before the new process looks for it.
-        assert "waiting for it to exit" in member.log
+            wait_for(lambda: "waiting for it to exit" in member.log, 60, "the member to wait")
+            assert killed.poll() is None
+        member.wait_serving()
+        assert member.put("key", "acknowledged").status == 200
+        member.kill()
+        member.start()
+        member.wait_serving()
+        assert member.value("key") == "acknowledged"

@@ -1,6 +1,5 @@
 """Runs a real etcd binary in a separate process."""
 
-import os
 import shutil
 import signal
 import subprocess
@@ -13,6 +12,7 @@ from unittest import SkipTest
 
 from pyetcd.base.system import real_time as time
 from pyetcd.base.system import shell
+from pyetcd.config.inheritance import harmless_variables
 from pyetcd.testing import gateway
 from pyetcd.testing.network import Port, client_flags
 from pyetcd.testing.next_write import NextWrite
@@ -60,7 +60,7 @@ class Executable(OtherProcess):
         # Save the working directory and environment for restarts, because tests may change them
         # later. The environment matters because etcd also reads flags from it.
         self._working_directory = Path.cwd()
-        self._variables = dict(os.environ)
+        self._variables = harmless_variables()
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:

@@ -61,6 +61,18 @@ def writer(transport: str, server: Server) -> Iterator[Callable[[str, str], obje
         yield lambda key, value: put(PutRequest(key.encode(), value.encode()).encode(), timeout=10)
 
 
+def test_executable_inherits_limits_but_not_the_places_of_a_real_cluster(tmp_path, monkeypatch):
+    for name in ("BACKUP_DIR", "WAL_DIR", "AUDIT_LOG_OUTPUT"):
+        monkeypatch.setenv(f"ETCD_{name}", str(tmp_path / name))
+    monkeypatch.setenv("ETCD_MAX_REQUEST_BYTES", "1000")
+    with Server(command=PYETCD) as server:
+        server.client.put("k", "v")
+        with pytest.raises(ClientError, match="too large"):
+            server.client.put("k", "v" * 2000)
+        server.stop()
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_executable_restarts_with_its_keys(server: Server) -> None:
     server.client.put("k", "v")
     server.kill()

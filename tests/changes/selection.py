@@ -57,10 +57,14 @@ def _mirroring(path: Path) -> set[Path]:
         folders = path.parents[:-1]
     else:
         folders = ("tests" / path).parents[:-2]
-    if path.suffix == ".md" and top != "docs":
-        return set()  # The tests of a package do not read its documents.
+    if path.suffix == ".md" and (top != "docs" or _is_generated(path)):
+        return set()  # Only the tests that name such a page read it.
     # Small packages share their parent's folder, whereas a subfolder belongs to another package.
     return next(filter(None, ({*folder.glob("test_*.py")} for folder in folders)), set())
+
+
+def _is_generated(path: Path) -> bool:
+    return path.exists() and "<!-- `make docs` generates" in path.read_text("utf-8")
 
 
 def _naming(path: Path) -> set[Path]:

@@ -53,7 +53,7 @@ def disk(tmp_path: Path) -> Iterator[Path]:
 
 @contextmanager
 def stalled(disk: Path) -> Iterator[None]:
-    """Let the disk accept writes but not complete them, by freezing the file system of its image."""
+    """Let the disk accept writes but not complete them, by freezing the file system below it."""
     # The shell thaws it when its input is closed, which also happens if pytest is killed.
     script = 'trap "" INT TERM; fsfreeze --freeze "$0" && echo; read _; fsfreeze --unfreeze "$0"'
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}

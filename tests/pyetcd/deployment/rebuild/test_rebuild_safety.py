@@ -12,8 +12,8 @@ from pyetcd.deployment.rebuild.reading import Reader
 from tests.pyetcd.deployment import company
 from tests.pyetcd.deployment.apply.lab import Lab, source
 from tests.pyetcd.deployment.apply.model import ADMIN, ETC, SETTINGS
-from tests.pyetcd.deployment.apply.rebuilding import rebuild, refused
 from tests.pyetcd.deployment.clusters import CLUSTER
+from tests.pyetcd.deployment.rebuild.rebuilding import rebuild, refused
 
 pytestmark = pytest.mark.slow
 

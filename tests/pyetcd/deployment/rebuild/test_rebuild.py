@@ -12,8 +12,8 @@ from pyetcd.deployment.authority import KeyPair
 from tests.pyetcd.deployment import company
 from tests.pyetcd.deployment.apply.lab import Lab, members, source
 from tests.pyetcd.deployment.apply.model import ADMIN, ETC, SETTINGS, read_client
-from tests.pyetcd.deployment.apply.rebuilding import REBUILD, rebuild, refused
 from tests.pyetcd.deployment.clusters import CLUSTER
+from tests.pyetcd.deployment.rebuild.rebuilding import REBUILD, rebuild, refused
 
 pytestmark = pytest.mark.slow
 

@@ -1,0 +1,1 @@
+from tests.pyetcd.deployment.apply.conftest import lab  # noqa: F401

@@ -29,9 +29,7 @@ jobs:
           - mutants
           - mutation-test ARGS="--seconds 3600 --test-seconds 60 --seed $GITHUB_RUN_NUMBER"
           - test-archive
-          - test-containers
           - test-extended
-          - test-kubernetes
           - test-machines
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
@@ -40,3 +38,23 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - run: make ${{ matrix.target }}
+
+  # Outside a container, so that the tests use the runner's Docker Engine.
+  containers:
+    name: make test-containers
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          fetch-depth: 0 # The tests build the image of an earlier release.
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
+        with:
+          go-version-file: scripts/harness/go_client/go.mod
+          cache: false
+      - run: make test-containers

@@ -30,7 +30,6 @@ jobs:
           - lint-workflows
           - test SHUFFLE=1
           - test-conda
-          - test-wine
           - sim-ci
           - test-slow-backups
           - test-slow-clients

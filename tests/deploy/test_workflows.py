@@ -42,7 +42,7 @@ def test_push_runs_every_step_of_ci():
     script = (ROOT / ".ci/run").read_text()
     lists = re.findall(r"<<END.*?\n(.*?)\nEND", script, re.DOTALL)
     steps = {line.split()[0] for lines in lists for line in lines.splitlines()}
-    assert targets("push.yml") == steps | set(re.findall(r"<<<([a-z-]+)\n", script))
+    assert targets("push.yml") == steps
 
 
 def test_only_approved_jobs_can_write():

@@ -97,6 +97,7 @@ COMPILED = {
         "pyetcd/v3/store/watch.py",
         "pyetcd/v3/store/prefixes.py",
         "pyetcd/v3/store/watchers.py",
+        "pyetcd/v3/store/history_index.py",
         "pyetcd/v3/store/history.py",
         "pyetcd/v3/store/frozen.py",
         "pyetcd/v3/store/snapshot.py",

@@ -1,4 +1,4 @@
-"""Wrong proofs that a watch has missed nothing in the compacted revisions."""
+"""Wrong proofs that a watch has missed nothing in the revisions that it skips."""
 
 from typing import Any
 
@@ -7,6 +7,7 @@ import pytest
 from pyetcd.v3.machine import deletion_records, state
 from pyetcd.v3.store import RangeWatcher, Store, resumption, store
 from pyetcd.v3.store.deletions import Deletions, Span
+from pyetcd.v3.store.history_index import _Block
 from raft.lab.mutants.mutant import mutant
 from tests.mutants.simulations import IDLE_WATCHES
 
@@ -84,3 +85,16 @@ def resume_after_an_explicit_compaction(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         Store, "compact", lambda store, revision, **_: compact(store, revision, is_automatic=True)
     )
+
+
+@mutant(IDLE_WATCHES)
+def skip_the_history_despite_a_changed_key(patch: pytest.MonkeyPatch) -> None:
+    """A watch skips to the current revision only if none of its keys has changed."""
+    patch.setattr(RangeWatcher, "is_quiet", lambda watcher, *_: not watcher.range_end)
+
+
+@mutant(IDLE_WATCHES)
+def overlook_a_change_in_a_sorted_block(patch: pytest.MonkeyPatch) -> None:
+    """The index of the history finds every change of a range."""
+    search = _Block.search
+    patch.setattr(_Block, "search", lambda *arguments: search(*arguments)[1:])

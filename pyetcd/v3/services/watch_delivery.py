@@ -29,7 +29,7 @@ from pyetcd.v3.store import KeyChange, RangeWatcher
 from pyetcd.v3.store.resumption import MAX_REBUILT_EVENTS
 from pyetcd.v3.transport.call import Call
 
-# The number of past changes that a watch examines per step
+# The number of past changes that a watch sends per step, and of keys that it examines
 HISTORY_LIMIT: Final[StepSize] = 250
 # The memory needed per change of a large revision, which is collected in full before it is sent
 _CHANGE_BYTES: Final = 100

@@ -7,6 +7,7 @@ from operator import attrgetter
 from typing import Final
 
 from pyetcd.base.step_size import StepSize
+from pyetcd.v3.store.history_index import HistoryIndex
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import RangeWatcher
 
@@ -39,6 +40,7 @@ class History:
         # The number of placeholders removed from the list so far. A change's position is its list
         # index plus this number, so positions are unaffected by removals.
         self._removed = 0
+        self._index = HistoryIndex(versions)
 
     @property
     def last(self) -> Version | None:
@@ -80,18 +82,26 @@ class History:
     def read(self, watcher: RangeWatcher, limit: int) -> tuple[list[Version], bool]:
         """Return the next changes for a watcher, and whether it has now caught up.
 
-        Examines at most `limit` changes, stopping at a revision boundary if possible. A revision
-        larger than `limit` takes several calls, between which `watcher.examined` is nonzero.
+        Returns at most `limit` changes, stopping at a revision boundary if possible. A revision
+        larger than `limit` can take several calls, between which `watcher.examined` is nonzero.
         """
         versions = self._versions
         start = self._position(watcher.next_revision) + watcher.examined
         rest = self._position(watcher.next_revision + 1) if watcher.examined else len(versions)
         end = min(start + limit, rest)
+        matching = watcher.select(versions[start:end])
+        if end < rest and 2 * len(matching) < limit:
+            # Most changes are of other keys, so it pays to skip them.
+            found, end = self._index.search(
+                watcher, end, rest, self._removed, limit - len(matching)
+            )
+            matching += found
         if end < len(versions):
             # Leave out a revision that only partly fits, unless it is the only one in the batch.
-            begin = self._position(versions[end].mod_revision)
-            end = begin if begin > start else end
-        matching = [version for version in versions[start:end] if watcher.matches(version.key)]
+            revision = versions[end].mod_revision
+            if (begin := self._position(revision)) > start:
+                end = begin
+                del matching[bisect_left(matching, revision, key=_mod_revision) :]
         if len(matching) > 1 and (count := _count_sendable(matching)) < len(matching):
             end = self._position(matching[count].mod_revision)
             del matching[count:]
@@ -139,6 +149,7 @@ class History:
             self.discarded_revision = taken[-1].mod_revision
             versions[start:end] = [_DISCARDED] * len(taken)
             self._discarded = end
+            self._index.forget_before(self._removed + end)
         if 2 * self._discarded > len(versions):
             # Delete in place, because a copy would touch every version and stall all requests.
             del versions[: self._discarded]
@@ -149,6 +160,7 @@ class History:
     def check(self) -> None:
         revisions = [version.mod_revision for version in self._versions]
         assert revisions == sorted(revisions), "the history is not in order"
+        self._index.check()
 
 
 def _count_sendable(versions: list[Version]) -> int:

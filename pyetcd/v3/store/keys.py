@@ -121,6 +121,15 @@ class Keys:
         # past the last kept name fetched above and miss the kept names that follow.
         return sorted(set(sorted(names)[:limit]))
 
+    def changed_since(self, names: list[bytes], revision: int) -> list[bytes]:
+        """Return those of `names` that were put or deleted in a revision or later."""
+        changed: list[bytes] = []
+        for name in names:
+            version = self._newest.get(name)
+            if version is not None and version.mod_revision >= revision:
+                changed.append(name)
+        return changed
+
     def _contents_at(
         self, names: list[bytes], revision: int, kept: Kept | None
     ) -> Iterator[list[Version]]:

@@ -46,9 +46,13 @@ def skip_compacted(
     if watcher.range_end or not _has_existed_since(keys.get(key), since, deletions):
         listed = _deleted_at_start(watcher, deletions.find(key, range_end, since))
         deleted = {name for name in listed if is_between(name, key, range_end)}
-    names = sorted(deleted.union(keys.first_names(key, range_end, limit)))[:limit]
+    page = keys.first_names(key, range_end, limit)
+    names = sorted(deleted.union(keys.changed_since(page, since)))
+    is_last = len(page) < limit or not watcher.range_end
+    if not is_last:
+        names = [name for name in names if name <= page[-1]]
     passed = 0
-    for name in names:
+    for name in names[:limit]:
         if passed > _MAX_NEWER_VERSIONS:
             return
         changes, count = _changes_at_start(watcher, keys.newest(name), until)
@@ -57,8 +61,12 @@ def skip_compacted(
         _collect(watcher, changes)
         watcher.proven = name, until
         passed += count
-    if len(names) < limit or not watcher.range_end:
+    if len(names) > limit:
+        return
+    if is_last:
         _advance(watcher, until)
+    else:
+        watcher.proven = page[-1], until
 
 
 def _has_existed_since(current: Version | None, since: int, deletions: Deletions) -> bool:

@@ -278,7 +278,7 @@ class Store(ReadableStore):
             version is change.kv for version, change in zip(versions, notified, strict=True)
         ):
             return notified
-        changes = [KeyChange(version, self._content_before(version)) for version in versions]
+        changes = [KeyChange(version, version.at(version.mod_revision - 1)) for version in versions]
         if len(changes) <= PAGE_KEYS:
             self._notified = changes
         return changes
@@ -286,14 +286,11 @@ class Store(ReadableStore):
     def last_replaced_value(self) -> bytes:
         """Return the value that the last change replaced, or empty bytes if there was none."""
         last = self._history.last
-        replaced = None if last is None else self._content_before(last)
+        # Members differ in whether they still have a compacted value, but their digests must not.
+        if last is None or last.mod_revision <= self.compact_revision:
+            return b""
+        replaced = last.at(last.mod_revision - 1)
         return b"" if replaced is None else replaced.value
-
-    def _content_before(self, version: Version) -> Version | None:
-        """Return the version of the same key that was current one revision earlier."""
-        if version.mod_revision <= self.compact_revision:
-            return None
-        return version.at(version.mod_revision - 1)
 
     # -------------------------------------------------------------------------------- compaction
 
@@ -421,7 +418,7 @@ class Store(ReadableStore):
     def watch(self, watcher: RangeWatcher, limit: int) -> bool:
         """Send past changes to a watcher, and register it once it has caught up.
 
-        Each call examines about `limit` changes, or fewer if they are large. Returns False if more
+        Each call sends up to `limit` changes, or fewer if they are large. Returns False if more
         remain, in which case the caller must call again. After `drop_keys`, a watcher that needs
         past changes is set aside until `install`, and the result is True.
 
@@ -439,13 +436,26 @@ class Store(ReadableStore):
         ):
             skip_compacted(watcher, self._keys, self.deletions, self.compact_revision, limit)
             return False
+        if (
+            not watcher.has_begun
+            and needed == self.compact_revision == self.deletions.first_revision
+        ):
+            # As in etcd, a new watch sees nothing from before a compaction that a client requested.
+            watcher.without_prev_kv_at = needed
         watcher.has_begun = True
+        if needed <= self.revision and not watcher.examined and watcher.is_quiet(self._keys, limit):
+            watcher.next_revision = self.revision + 1
         matching, is_complete = self._history.read(watcher, limit)
         if is_complete:
             # Register before notifying, or this would re-add a watcher that the callback removed.
             self._behind.discard(watcher)
             self._watchers.add(watcher)
         changes = self._changes_of(matching) if matching else []
+        if needed == watcher.without_prev_kv_at:
+            changes = [
+                KeyChange(change.kv, None) if change.kv.mod_revision == needed else change
+                for change in changes
+            ]
         if watcher.examined:
             # Hold these changes back, because a revision must be delivered as a whole.
             watcher.received += changes

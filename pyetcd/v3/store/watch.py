@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from pyetcd.protocol.messages.kv import Event, EventType
 from pyetcd.protocol.messages.rpc import WatchResponse
-from pyetcd.v3.store.keys import is_between
+from pyetcd.v3.store.keys import Keys, is_between
 from pyetcd.v3.store.version import Version
 
 
@@ -26,7 +26,7 @@ class KeyChange:
 
     def __init__(self, kv: Version, prev_kv: Version | None) -> None:
         self.kv = kv
-        # The previous version, or None if the key did not exist or the prior revision is compacted
+        # The previous version, or None if the key did not exist or that version is no longer known
         self.prev_kv = prev_kv
         self._encoded = b""
         self._encoded_with_prev_kv = b""
@@ -82,6 +82,7 @@ class RangeWatcher:
         "wants_deletions",
         "wants_prev_kv",
         "wants_puts",
+        "without_prev_kv_at",
     )
 
     def __init__(
@@ -104,6 +105,8 @@ class RangeWatcher:
         self.next_revision = start_revision
         # Whether `Store.watch` has started to read changes for this watcher
         self.has_begun = False
+        # The revision whose events get no previous values, or 0
+        self.without_prev_kv_at = 0
         # How many changes in `next_revision` the store has examined so far, and those that matched.
         # The matches are delivered together once the whole revision has been examined.
         self.examined = 0
@@ -132,3 +135,17 @@ class RangeWatcher:
         if not self.range_end:
             return key == self.key
         return is_between(key, self.key, self.range_end)
+
+    def select(self, versions: list[Version]) -> list[Version]:
+        """Return the versions of the watched keys."""
+        return [version for version in versions if self.matches(version.key)]
+
+    def is_quiet(self, keys: Keys, limit: int) -> bool:
+        """Return whether there are at most `limit` watched keys, and none has a change to deliver.
+
+        No change since `next_revision` may have been discarded.
+        """
+        names = [self.key]
+        if self.range_end:
+            names = keys.first_names(self.key, self.range_end, limit + 1)
+        return len(names) <= limit and not keys.changed_since(names, self.next_revision)

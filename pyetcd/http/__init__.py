@@ -16,7 +16,8 @@ and `streams.py` sends the responses. Applications can subclass `Http2Stream`.
 
 For both versions, `outbox.py` owns the life cycle of a streamed response, `budget.py` limits the
 memory that clients can hold, `uploads.py` queues large requests, and `lingering.py` closes
-connections without losing output.
+connections without losing output. `tls_port.py` accepts TLS connections, and `tls_transport.py`
+encrypts them.
 
 `form.py` parses the fields of a request, and `long_form.py` does so incrementally for large bodies.
 `cors.py` wraps a handler to reject cross-origin writes, and `client_libraries.py` recognizes

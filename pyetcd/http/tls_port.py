@@ -20,6 +20,7 @@ from pyetcd.base.certificates.connections import remote_address
 from pyetcd.base.certificates.files import AddressCheck
 from pyetcd.base.certificates.peer_addresses import PeerAddresses
 from pyetcd.base.certificates.tls import Certificates
+from pyetcd.http.tls_transport import TlsBuffers, TlsTransport
 from raft.transport.addresses import address_text
 from raft.transport.network import BACKLOG, Tcp
 from raft.transport.open_tls import report_open
@@ -63,7 +64,9 @@ class TlsPort:
         self._ssl = ssl
         self._addresses = addresses
         self._requires_tls = requires_tls
-        self._seconds = handshake_seconds, shutdown_seconds
+        self._handshake_seconds = handshake_seconds
+        self._shutdown_seconds = shutdown_seconds
+        self._buffers = TlsBuffers()
         self._handshakes: set[asyncio.Task[None]] = set()
         self._slots = asyncio.Semaphore(_HANDSHAKES_PER_ITERATION)
         self._loop = asyncio.get_running_loop()
@@ -116,45 +119,38 @@ class TlsPort:
     async def _shake_hands(self, accepted: socket.socket, address: object) -> None:
         if isinstance(address, tuple):
             remote_address.set(address_text(*address[:2]))
-        handshake_seconds, shutdown_seconds = self._seconds
         try:
-            async with asyncio.timeout(handshake_seconds):
+            async with asyncio.timeout(self._handshake_seconds):
                 has_tls = await _first_byte(accepted) == _HANDSHAKE or self._requires_tls
-            if has_tls:
-                # Hold a slot for one iteration rather than for the whole handshake, so that a slow
-                # client cannot delay others.
-                async with self._slots:
-                    await asyncio.sleep(0)
-            is_held = self._addresses is not None and self._addresses.is_enforced
-            transport, _ = await self._loop.connect_accepted_socket(
-                _Held if is_held else self._connect,
-                accepted,
-                ssl=self._ssl if has_tls else None,
-                ssl_handshake_timeout=handshake_seconds if has_tls else None,
-                ssl_shutdown_timeout=shutdown_seconds if has_tls else None,
-            )
+            if not has_tls:
+                await self._loop.connect_accepted_socket(self._connect, accepted)
+                return
+            # Hold a slot for one iteration rather than for the whole handshake, so that a slow
+            # client cannot delay others.
+            async with self._slots:
+                await asyncio.sleep(0)
+            secure = await self._secure(accepted)
         except OSError as error:
             # This includes invalid certificates and handshake timeouts.
             log.debug("a TLS handshake failed: %s", error)
             accepted.close()
             return
+        transport = cast(asyncio.Transport, secure)
         report_open(transport)
+        if self._addresses is not None and self._addresses.is_enforced:
+            self._addresses.check(transport, lambda: secure.start(self._connect()))
+            return
+        secure.start(self._connect())
         if self._addresses is not None:
-            self._addresses.check(transport, partial(self._release, transport) if is_held else None)
+            self._addresses.check(transport, None)
 
-    def _release(self, transport: asyncio.Transport) -> None:
-        protocol = self._connect()
-        transport.set_protocol(protocol)
-        protocol.connection_made(transport)
-        if not transport.is_closing():
-            transport.resume_reading()
-
-
-class _Held(asyncio.Protocol):
-    """Reads nothing from a connection whose address has yet to be checked."""
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        cast(asyncio.Transport, transport).pause_reading()
+    async def _secure(self, accepted: socket.socket) -> TlsTransport:
+        secure = TlsTransport(self._ssl, self._buffers, shutdown_seconds=self._shutdown_seconds)
+        async with asyncio.timeout(self._handshake_seconds):
+            protocol = cast(asyncio.Protocol, secure)
+            await self._loop.connect_accepted_socket(lambda: protocol, accepted)
+            await secure.handshake()
+        return secure
 
 
 class PeerNetwork(Tcp):

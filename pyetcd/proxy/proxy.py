@@ -24,6 +24,7 @@ from pyetcd.http import PROXY_HEADER, SAFE_METHODS, Listener, Request, Route, Ro
 from pyetcd.http.json_body import answer_message
 from pyetcd.http.ports import Port, bind_urls, serve
 from pyetcd.http.response import JSON_HEAD
+from pyetcd.http.tls_transport import TlsBuffers
 from pyetcd.member.bootstrap import find_peer_urls, real_network
 from pyetcd.member.bootstrap.legacy_ports import without_busy_legacy_ports
 from pyetcd.monitoring.certificates import certificate_metrics
@@ -41,7 +42,7 @@ from pyetcd.proxy.forwarding import (
     answer,
     request_headers,
 )
-from pyetcd.proxy.tunnels import Connection, Tunnels
+from pyetcd.proxy.tunnels import Connection, Tunnels, open_tls_stream
 from raft.transport.dialing import open_stream
 
 log = logging.getLogger(__name__)
@@ -212,6 +213,7 @@ class Proxy:
             drops_cors=bool(cors_origins),
             certificates=self._certificates,
         )
+        self._tls_buffers = TlsBuffers()
         self._tunnels = Tunnels(endpoints, self._connect, connect_seconds=limits.connect_seconds)
         self._listener = Listener(
             cors.wrap(self._forwarder.handle, cors_origins, host_whitelist),
@@ -287,8 +289,10 @@ class Proxy:
         if await self._forwarder.leads_back(endpoint):
             raise OSError("the URL leads back to this proxy")
         host, port = address(endpoint.url)
-        tls = self._certificates[1].client("h2") if is_secure(endpoint.url) else None
-        return await open_stream(host, port, tls)
+        if not is_secure(endpoint.url):
+            return await open_stream(host, port, None)
+        tls = self._certificates[1].client("h2")
+        return await open_tls_stream(host, port, tls, self._tls_buffers)
 
 
 async def _find_endpoints(config: Config, peers: Certificates) -> Endpoints:

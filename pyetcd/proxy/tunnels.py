@@ -9,18 +9,24 @@ import logging
 from asyncio import StreamReader, StreamWriter
 from collections.abc import Awaitable, Callable
 from contextlib import closing
-from typing import Final, TypeAlias
+from ssl import SSLContext
+from typing import Final, TypeAlias, cast
 
 from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.base.step_size import StepSize
 from pyetcd.base.system.socket_options import detect_lost_peer
 from pyetcd.base.tasks import Tasks
+from pyetcd.http.tls_transport import TlsBuffers, TlsTransport
 from pyetcd.proxy.endpoints import Endpoint, Endpoints
+from raft.transport.dialing import open_protocol
+from raft.transport.open_tls import report_open
 
 log = logging.getLogger(__name__)
 
 # The maximum size of a single read or write.
 PIECE_BYTES: Final[StepSize] = 64 << 10
+# How long a member has to acknowledge the TLS shutdown
+_SHUTDOWN_SECONDS: Final = 30.0
 
 Connection: TypeAlias = tuple[StreamReader, StreamWriter]
 # Connects to an endpoint. Raises OSError if it is unreachable, or TlsError if our TLS setup fails.
@@ -44,13 +50,11 @@ class Tunnels:
 
     def take_over(self, transport: asyncio.Transport, received: bytes) -> None:
         """Start relaying a connection whose first bytes have already been read."""
-        loop = asyncio.get_running_loop()
-        reader = StreamReader(loop=loop)
-        protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
+        protocol, reader, writer = _streams_for(transport)
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
         reader.feed_data(received)
-        self.start(reader, StreamWriter(transport, protocol, reader, loop))
+        self.start(reader, writer)
 
     async def close(self) -> None:
         await self._tasks.close()
@@ -94,9 +98,36 @@ class Tunnels:
         return None
 
 
+async def open_tls_stream(host: str, port: int, tls: SSLContext, buffers: TlsBuffers) -> Connection:
+    """Like `open_stream`, but an idle connection keeps no buffers. Raises OSError on failure."""
+
+    def create() -> asyncio.Protocol:
+        name = host.removesuffix(".")
+        secure = TlsTransport(tls, buffers, shutdown_seconds=_SHUTDOWN_SECONDS, server_name=name)
+        return cast(asyncio.Protocol, secure)
+
+    secure = cast(TlsTransport, await open_protocol(create, host, port, None))
+    await secure.handshake()
+    transport = cast(asyncio.Transport, secure)
+    report_open(transport)
+    protocol, reader, writer = _streams_for(transport)
+    secure.start(protocol)
+    return reader, writer
+
+
+def _streams_for(
+    transport: asyncio.Transport,
+) -> tuple[asyncio.Protocol, StreamReader, StreamWriter]:
+    loop = asyncio.get_running_loop()
+    reader = StreamReader(loop=loop)
+    protocol = asyncio.StreamReaderProtocol(reader, loop=loop)
+    return protocol, reader, StreamWriter(transport, protocol, reader, loop)
+
+
 async def _copy(reader: StreamReader, writer: StreamWriter) -> None:
     while piece := await reader.read(PIECE_BYTES):
         writer.write(piece)
+        del piece  # An idle connection would keep it until the next read.
         await writer.drain()
     if writer.can_write_eof():
         writer.write_eof()

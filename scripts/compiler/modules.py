@@ -140,6 +140,7 @@ COMPILED = {
         "pyetcd/http/response.py",
         "pyetcd/http/router.py",
         "pyetcd/http/streams.py",
+        "pyetcd/http/tls_transport.py",
         "pyetcd/http/uploads.py",
         "pyetcd/server/consistency_check.py",
         "pyetcd/server/apply.py",

@@ -3,12 +3,16 @@
 import re
 import sys
 from base64 import b64encode
+from contextlib import closing
 
 import pytest
 
 from scripts.bench.quota import fill, small_cluster
 from scripts.harness import hosts
+from scripts.harness.init_cluster import InitCluster
 from scripts.harness.processes import IMPORT_PATH, OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.s3_server import isolate_aws
+from tests.pyetcd.backup.archive.s3_stand_in import StandIn, error
 
 pytestmark = [
     pytest.mark.slow,
@@ -81,4 +85,25 @@ def test_recommended_cluster_accepts_the_quota_that_it_reports(tmp_path, backups
     with small_cluster(tmp_path, 128, backups) as cluster:
         filled = fill(cluster, value_bytes, writers=2)
     assert filled.accepted >= 0.9 * filled.quota > 20 << 20
+    assert filled.peak < 128 << 20
+
+
+def test_recommended_cluster_accepts_its_quota_while_s3_rejects_uploads(tmp_path, monkeypatch):
+    pytest.importorskip("boto3")
+    if reason := hosts.why_not():
+        pytest.skip(reason)
+    program = "from pyetcd import cli; cli.container_limit = lambda: 128 << 20; cli.main()"
+    cluster = InitCluster(tmp_path)
+    for member in cluster.members:
+        member.command = cluster.hosts.enter([sys.executable, "-c", program])
+        member.environment |= {"PYTHONPATH": IMPORT_PATH, "ETCD_BACKUP_DIR": "s3://bucket"}
+    with closing(StandIn()) as store:
+        isolate_aws(monkeypatch, store.url)
+        store.disturb = lambda request, response: (
+            response if request.method == "GET" else error(403, "AccessDenied")
+        )
+        with cluster:
+            wait_for(lambda: "AccessDenied" in cluster.leader().log or None, 60, "a failed backup")
+            filled = fill(cluster, 1000, writers=2)
+    assert filled.accepted >= 0.9 * filled.quota > 10 << 20
     assert filled.peak < 128 << 20

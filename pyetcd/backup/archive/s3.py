@@ -302,27 +302,31 @@ class _Upload:
         self._bucket = bucket
         self._name = name
         self._part_bytes = part_bytes
-        self._buffer = bytearray()
+        # Unlike a bytearray, this turns into bytes without a copy.
+        self._buffer = io.BytesIO()
         # The ID of the multipart upload in progress, or "" if there is none
         self._upload_id = ""
         self._parts: list[dict[str, object]] = []
 
     def write(self, data: bytes) -> None:
-        self._buffer += data
+        rest = memoryview(data)
         # Some stores require all parts but the last to be the same size.
-        while len(self._buffer) > self._part_bytes:
+        while len(rest) > (missing := self._part_bytes - self._buffer.tell()):
+            self._buffer.write(rest[:missing])
+            rest = rest[missing:]
             self._send_part()
+        self._buffer.write(rest)
 
     def commit(self) -> None:
         if not self._upload_id:
-            self._bucket.create("put_object", self._name, Body=bytes(self._buffer))
+            self._bucket.create("put_object", self._name, Body=self._buffer.getvalue())
             return
         self._send_part()
         self._call("complete_multipart_upload", MultipartUpload={"Parts": self._parts})
         self._upload_id = ""
 
     def abort(self) -> None:
-        self._buffer.clear()
+        self._buffer = io.BytesIO()
         if self._upload_id:
             with suppress(OSError):  # Don't mask the error that caused the abort.
                 self._call("abort_multipart_upload")
@@ -331,8 +335,7 @@ class _Upload:
         if not self._upload_id:
             self._upload_id = self._bucket.create("create_multipart_upload", self._name)["UploadId"]
         number = len(self._parts) + 1
-        body = bytes(memoryview(self._buffer)[: self._part_bytes])
-        del self._buffer[: self._part_bytes]
+        body, self._buffer = self._buffer.getvalue(), io.BytesIO()
         response = self._call("upload_part", PartNumber=number, Body=body)
         self._parts.append({"PartNumber": number, "ETag": response["ETag"]})
 

@@ -19,6 +19,8 @@ from pyetcd.server.memory.log_size import MAX_KEPT_BYTES, fit_to_memory
 MIN_HEADROOM_BYTES: Final = 64 << 20
 # The least that the process itself needs. TLS, peers and backups add about a third.
 PROCESS_BYTES: Final = 24 << 20
+# What backups to S3 add to that: the library, and the parts that are being uploaded
+S3_BYTES: Final = 26 << 20
 # The quota counts about this share of the memory that small keys need.
 COUNTED_SHARE: Final = 0.85
 # The operating system gets a quarter of a machine's memory, within these bounds.
@@ -84,20 +86,22 @@ def choose_plan(config: Config, container: int | None, machine: int | None) -> P
     A machine that is large enough for the configured quotas imposes no limit.
     """
     limit = container or UNLIMITED
+    s3_bytes = S3_BYTES if config.backups is not None and config.backups.is_object_store else 0
     if not machine or limit < machine or machine >= _needed_memory(config):
-        return plan_for(limit)
+        return plan_for(limit, 0, s3_bytes)
     system = min(max(machine // 4, MIN_SYSTEM_BYTES), MAX_SYSTEM_BYTES, machine // 2)
-    return plan_for(machine - system, machine)
+    return plan_for(machine - system, machine, s3_bytes)
 
 
-def plan_for(limit: int, machine: int = 0) -> Plan:
+def plan_for(limit: int, machine: int = 0, s3_bytes: int = 0) -> Plan:
     headroom = min(max(limit // 4, MIN_HEADROOM_BYTES), limit // 2)
     ceiling, margin = limit - headroom, headroom // 8
     capacity = max(ceiling - PROCESS_BYTES, margin)
     log = fit_to_memory(MAX_KEPT_BYTES, limit)
     free = capacity - PROCESS_BYTES // 3 - log
     # Large values must fit below the ceiling, and small keys below the peak.
-    quota = max(min(free, int(COUNTED_SHARE * (free + 2 * margin))), margin)
+    # S3 counts only against the peak, as a small container has too little below its ceiling.
+    quota = max(min(free, int(COUNTED_SHARE * (free + 2 * margin - s3_bytes))), margin)
     return Plan(limit, machine, ceiling, capacity, margin, headroom // 2, log, quota)
 
 

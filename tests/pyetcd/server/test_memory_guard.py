@@ -57,12 +57,18 @@ def test_limit_is_read_from_cgroup_files(tmp_path, groups, files, limit):
         (256 * MIB, [], (136, 34, 116)),
         (256 * MIB, ["--quota-backend-bytes=0", "--quota-connection-bytes=0"], (136, 34, 116)),
         (128 * MIB, [], (24, 16, 52)),
+        (128 * MIB, ["--backup-dir=/backups"], (24, 16, 52)),
+        (128 * MIB, ["--backup-dir=s3://backups"], (11, 16, 52)),
+        (256 * MIB, ["--backup-dir=s3://backups"], (113, 28, 116)),
+        (None, ["--backup-dir=s3://backups"], (2048, 512, 512)),
         (48 * MIB, [], (3, 6, 24)),
         (512 * MIB, ["--quota-backend-bytes=67108864"], (64, 16, 244)),
         (512 * MIB, ["--quota-connection-bytes=33554432"], (299, 74, 32)),
     ],
 )
 def test_budgets_are_derived_from_the_limit_unless_flags_set_them(limit, flags, budgets, caplog):
+    if "--backup-dir=s3://backups" in flags:
+        pytest.importorskip("boto3")
     assert Container(SimulatedCluster(1).leader, limit, *flags).mebibytes == budgets
     assert "fits at most" not in caplog.text
 

@@ -7,7 +7,6 @@ import threading
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, nullcontext
-from functools import cache
 from pathlib import Path
 from random import Random
 from unittest.mock import Mock
@@ -39,20 +38,13 @@ DATA = Random(1).randbytes(200_000)
 
 @pytest.fixture
 def store(monkeypatch: pytest.MonkeyPatch) -> Iterator[StandIn]:
-    session = pytest.importorskip("botocore.session")
-    # Share the service descriptions between clients, because loading them is slow.
-    monkeypatch.setattr(session, "create_loader", _shared_loader)
+    pytest.importorskip("boto3")
     with closing(StandIn()) as server:
         isolate_aws(monkeypatch, server.url)
         monkeypatch.setattr(f"{S3}_retries._FIRST_DELAY_SECONDS", 1e-5)
         monkeypatch.setattr(f"{S3}_retries._reached", set())
         server.objects["file"] = DATA
         yield server
-
-
-@cache
-def _shared_loader(path: str | None) -> object:
-    return pytest.importorskip("botocore.loaders").create_loader(path)
 
 
 @pytest.fixture(scope="module")
@@ -276,6 +268,25 @@ def test_prefix_above_the_backups_is_not_skipped_as_empty(
         assert failed.status == 1
         assert "pass s3://bucket/site/new instead" in failed.err
         assert ctl("snapshot", *command, "s3://bucket/old", "s3://bucket/empty").status == 0
+
+
+def test_clients_share_one_description_of_the_api_without_its_documentation(store: StandIn) -> None:
+    first, second = (open_location(URL)._client.meta.service_model for _ in range(2))
+    assert first.metadata is second.metadata
+    assert first.operation_model("PutObject").documentation == ""
+
+
+@pytest.mark.parametrize("region", ["us-east-1", "cn-north-1", "us-gov-west-1"])
+def test_compact_descriptions_give_the_same_endpoints(
+    store: StandIn, monkeypatch: pytest.MonkeyPatch, region: str
+) -> None:
+    monkeypatch.delenv("AWS_ENDPOINT_URL")  # Creating a client sends no request.
+    ours = pytest.importorskip(f"{S3}_client")._new_session()
+    usual = pytest.importorskip("boto3").Session()
+    for service in "s3", "sts", "sso", "sso-oidc":
+        urls = {session.client(service, region).meta.endpoint_url for session in (ours, usual)}
+        assert len(urls) == 1
+    assert ours.get_available_regions("ec2") == []
 
 
 def test_client_is_kept_until_a_credential_process_returns_another_key(

@@ -74,9 +74,12 @@ nav:
       - use/pyetcdctl.md
       - use/ui.md
       - use/other-clients.md
+      - use/python-etcd3.md
+      - use/embedding.md
   - Operate:
       - operate/deploy.md
       - operate/maintenance.md
+      - operate/administrators.md
       - operate/upgrades.md
       - operate/users.md
       - operate/tls.md

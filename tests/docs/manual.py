@@ -49,6 +49,11 @@ def unnoticed(
     reader.read(f"```text\n{place}\nnoticed nothing in … writes\n```\n")
 
 
+def replace_once(page: str, old: str, new: str) -> str:
+    assert page.count(old) == 1, old
+    return page.replace(old, new)
+
+
 def shell(commands: str) -> str:
     """Return a block that runs these commands."""
     return f"```sh\n{commands}\n```\n"

@@ -13,7 +13,7 @@ import trustme
 
 from scripts.harness.page import Reader, blocks
 from scripts.harness.releases import MIXED, RELEASES
-from tests.docs.manual import LOCAL_CLUSTER, ROOT, SERVER
+from tests.docs.manual import LOCAL_CLUSTER, ROOT, SERVER, replace_once
 from tests.raft.server.certificates import issue
 from tests.releases.selection import case
 
@@ -52,6 +52,16 @@ DOCUMENTED = {
     '"etcdserver":"3.6.13","etcdcluster":"3.6.0"}': '"etcdserver":"3.…","etcdcluster":"3.…}',
     '"etcdserver":"3.6.14","etcdcluster":"3.6.0",': '"etcdserver":"3.…","etcdcluster":"3.…",',
 }
+# The last release whose tutorial built a service with aiohttp and `mapping`
+GREETER_COMMIT = "32dfe6f2"
+# The killed instance's registration expires, whereas SIGTERM removes both keys at once.
+STOP_SUCCESSOR = """```sh
+while pyetcdctl get greeter/instances/a | grep http; do sleep 1; done
+kill $b; wait $b
+keys=$(pyetcdctl get --prefix greeter/ --keys-only | xargs)
+test "$keys" = "greeter/config/greeting greeter/report"
+```
+"""
 
 
 def show(commit: str, path: str) -> str:
@@ -133,3 +143,37 @@ def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path
     else:
         # The Python examples of the first release continue each other.
         reader.read(PREAMBLES.get(place, "") + page, alone=release != "1.0.0")
+
+
+@pytest.mark.timeout(400)
+def test_earlier_service_passes_its_tests_and_survives_the_documented_failures(
+    laptop_reader: Reader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("greeter.py", "test_greeter.py", "pytest.ini"):
+        (tmp_path / name).write_text(show(GREETER_COMMIT, f"examples/service/{name}"))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    # Only the plugins that the reader has installed
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    monkeypatch.setenv("PYTEST_PLUGINS", "pyetcd.pytest_plugin,pytest_asyncio.plugin")
+    page = show(GREETER_COMMIT, "docs/start/service-tutorial.md").partition("\n## Try it\n")[2]
+    page = re.sub(r"^```python\n.*?^```\n", "", page, flags=re.MULTILINE | re.DOTALL)
+    # On a busy machine, the report can warn about a slow disk.
+    page = page.replace("HEALTHY: All", "…: All")
+    # Unlike a person, the test can type the next command before these have taken effect.
+    for command, effect in {
+        "kill -9 $node1": "pyetcdctl health | grep '^WARNING: 2 of 3'",
+        "greeting Bonjour": "grep 'has changed' b.log",
+    }.items():
+        wait = f"until {effect} >/dev/null; do sleep 0.2; done"
+        page = replace_once(page, f"{command}\n", f"{command}\n{wait}\n")
+    # The watch can show a report before node1 has responded to its writer, which would then resign.
+    caught_up = "pyetcdctl --endpoints=https://127.0.0.1:2379 get greeter/report"
+    page = replace_once(page, "\nkill -9 $node1\n", f"\n{caught_up}\nkill -9 $node1\n")
+    failures, clean_up = page.split("\n### Clean up\n")
+    laptop_reader.read(failures)
+    laptop_reader.read(STOP_SUCCESSOR)
+    laptop_reader.read(clean_up)
+    # The role allows all that the service does, and `a` was not deposed along with the member.
+    assert (tmp_path / "a.log").read_text().count("is elected") == 1
+    for name in ("a.log", "b.log"):
+        assert not re.search("denied|Traceback", (tmp_path / name).read_text())

@@ -19,8 +19,6 @@ def test_readme_commands_print_the_documented_output(laptop_reader: Reader) -> N
     page, members = README.partition("## Quick start")[2].split("## Start three members")
     laptop_reader.read(shell("# In terminal 1:\npyetcd playground"))
     laptop_reader.read("```text\n# Output in terminal 1:\nThe cluster is ready…\n```\n")
-    # The alias is not installed here.
-    page = page.replace("\nimport etcd3\n", "\nfrom pyetcd.client import etcd3\n")
     page = page.replace(". .venv/bin/activate\n", "")
     page = re.sub(r"\nmake (kill|start) MEMBER=", r"\npyetcd playground \1 ", page)
     laptop_reader.read(page, alone=True)

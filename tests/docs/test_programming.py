@@ -42,7 +42,8 @@ def test_each_code_block_prints_the_documented_output(reader: Reader, page: str)
 
 @pytest.mark.slow
 def test_python_examples_print_the_documented_output_on_the_local_cluster(reader: Reader) -> None:
-    pages = manual_page("python-client.md") + manual_page("locks.md")
+    names = ("python-client.md", "python-etcd3.md", "embedding.md", "locks.md")
+    pages = "".join(map(manual_page, names))
     reader.read(LOCAL_CLUSTER + pages, alone=True)
 
 

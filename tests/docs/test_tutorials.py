@@ -7,9 +7,11 @@ from pathlib import Path
 import pytest
 
 from scripts.harness.page import Reader, blocks, manual_page
-from tests.docs.manual import ROOT
+from tests.docs.manual import ROOT, replace_once, sections, shell
 
-SERVICE = ROOT / "examples" / "service"
+SERVICE = ROOT / "examples" / "web"
+FILES = ("settings.toml", "cluster.py", "fastapi_app.py", "pytest.ini", "test_apps.py")
+QUOTED = ("toml", "python", "ini")
 SERVICE_TUTORIAL = manual_page("service-tutorial.md")
 # What differs between two runs of the first tutorial
 VARYING = re.compile(
@@ -17,21 +19,13 @@ VARYING = re.compile(
     r"|(?<=keepalived with TTL\()\d+",
     re.MULTILINE,
 )
-# The killed instance's registration expires, whereas SIGTERM removes both keys at once.
-STOP_SUCCESSOR = """```sh
-while pyetcdctl get greeter/instances/a | grep http; do sleep 1; done
-kill $b; wait $b
-keys=$(pyetcdctl get --prefix greeter/ --keys-only | xargs)
-test "$keys" = "greeter/config/greeting greeter/report"
-```
-"""
+EDITS = {
+    'to `"Hola"`': "s/Hello/Hola/",
+    'to `"ten percent"`': """s/0.1/"ten percent"/""",
+    'to `"Bonjour"`': "s/Hola/Bonjour/",
+}
 
 pytestmark = pytest.mark.timeout(400)
-
-
-def replace_once(page: str, old: str, new: str) -> str:
-    assert page.count(old) == 1, old
-    return page.replace(old, new)
 
 
 @pytest.mark.slow
@@ -43,50 +37,44 @@ def test_first_steps_print_the_documented_output(laptop_reader: Reader) -> None:
     laptop_reader.read(replace_once(page, "\nmake run\n", "\npyetcd playground\n"))
 
 
-@pytest.mark.parametrize(
-    ("heading", "language", "name"),
-    [
-        ("Write the service", "python", "greeter.py"),
-        ("Test it", "python", "test_greeter.py"),
-        ("Test it", "ini", "pytest.ini"),
-    ],
-)
-def test_quotes_of_the_service_tutorial_add_up_to_its_files(
-    heading: str, language: str, name: str
-) -> None:
-    section = SERVICE_TUTORIAL.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    quotes = [block.text for block in blocks(section) if block.language == language]
-    assert "\n\n".join(quotes) == (SERVICE / name).read_text()
+def test_service_tutorial_quotes_the_whole_application() -> None:
+    quotes = "".join(block.text for block in blocks(SERVICE_TUTORIAL) if block.language in QUOTED)
+    assert quotes == "".join((SERVICE / name).read_text() for name in FILES)
 
 
 @pytest.mark.slow
 def test_service_passes_its_tests_and_survives_the_documented_failures(
     laptop_reader: Reader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shutil.copytree(SERVICE, tmp_path, dirs_exist_ok=True)
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    for name in FILES:
+        shutil.copy(SERVICE / name, tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / ".gitconfig").write_text("[user]\nname = Ann\nemail = ann@example.com\n")
     # Only the plugins that the reader has installed
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    monkeypatch.setenv("PYTEST_PLUGINS", "pyetcd.pytest_plugin,pytest_asyncio.plugin")
-    page = SERVICE_TUTORIAL.partition("\n## Try it\n")[2]
-    page = re.sub(r"^```python\n.*?^```\n", "", page, flags=re.MULTILINE | re.DOTALL)
-    # On a busy machine, the report can warn about a slow disk.
-    page = page.replace("HEALTHY: All", "…: All")
-    # Unlike a person, the test can type the next command before these have taken effect.
-    for command, effect in {
-        "kill -9 $node1": "pyetcdctl health | grep '^WARNING: 2 of 3'",
-        "greeting Bonjour": "grep 'has changed' b.log",
+    monkeypatch.setenv("PYTEST_PLUGINS", "pyetcd.pytest_plugin")
+    page = re.sub(rf"(?ms)^```({'|'.join(QUOTED)})\n.*?^```\n", "", SERVICE_TUTORIAL)
+    for request, script in EDITS.items():
+        page = replace_once(page, request, f"\n{shell(f'sed -i {script!r} settings.toml')}")
+    # On a busy machine, uvicorn would kill workers that start slowly.
+    page = page.replace("\nuvicorn ", "\nuvicorn --timeout-worker-healthcheck=120 ")
+    # Unlike a person, the test can type the next command before the last one has taken effect.
+    for text, condition in {
+        "Back in the first terminal": "pyetcdctl workers app/config/ | grep '^3 of 3'",
+        "Each worker warns": "curl --silent http://127.0.0.1:8000/",
     }.items():
-        wait = f"until {effect} >/dev/null; do sleep 0.2; done"
-        page = replace_once(page, f"{command}\n", f"{command}\n{wait}\n")
-    # The watch can show a report before node1 has responded to its writer, which would then resign.
-    caught_up = "pyetcdctl --endpoints=https://127.0.0.1:2379 get greeter/report"
-    page = replace_once(page, "\nkill -9 $node1\n", f"\n{caught_up}\nkill -9 $node1\n")
-    failures, clean_up = page.split("\n### Clean up\n")
-    laptop_reader.read(failures)
-    laptop_reader.read(STOP_SUCCESSOR)
-    laptop_reader.read(clean_up)
-    # The role allows all that the service does, and `a` was not deposed along with the member.
-    assert (tmp_path / "a.log").read_text().count("is elected") == 1
-    for name in ("a.log", "b.log"):
-        assert not re.search("denied|Traceback", (tmp_path / name).read_text())
+        page = replace_once(page, text, shell(f"until {condition}; do sleep 0.5; done"))
+    wait = "until pyetcdctl health | grep '^WARNING: 2 of 3'; do sleep 0.2; done"
+    laptop_reader.read(replace_once(page, "kill infra0\n", f"kill infra0\n{wait}\n"))
+
+
+@pytest.mark.slow
+def test_cluster_from_init_runs_on_one_machine(
+    laptop_reader: Reader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    section = sections("deploy.md")["Try it on one machine"]
+    stop = re.search("Stop them with `(.*?)`", section)[1]
+    laptop_reader.read(
+        f"{section}\n```text\n…All 3 members are up…\n```\n" + shell(f"{stop}; wait")
+    )

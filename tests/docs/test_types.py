@@ -12,7 +12,10 @@ from tests.docs.manual import ROOT
 
 pytestmark = pytest.mark.slow
 
-PAGES = ("README.md", "docs/use/python-client.md", "docs/use/locks.md")
+PAGES = (
+    *("README.md", "docs/use/python-client.md", "docs/use/locks.md"),
+    *("docs/use/python-etcd3.md", "docs/use/embedding.md"),
+)
 # What the manual describes only in prose
 PROSE = """
 from pyetcd.client import AsyncClient, Client, Get

@@ -100,7 +100,7 @@ class Service:
 
 def test_on_the_recommended_cluster_with_the_least_permissions(init_cluster, page, tmp_path):
     deployment, enter = init_cluster.deployment, init_cluster.hosts.enter
-    flags = re.search(r"pyetcd init client app (.*)", manual_page("web-applications.md"))[1]
+    flags = re.search(r"pyetcd init client app (.*)", manual_page("service-tutorial.md"))[1]
     application = {"PYETCDCTL_DIR": str(deployment.add_client("app", *flags.split()).folder)}
     operator = {"PYETCDCTL_DIR": str(init_cluster.admin.folder)}
     # In place of `pyetcd apply`

@@ -559,7 +559,7 @@ async def test_member_serves_only_after_a_snapshot_has_compacted_the_branch_entr
         with monkeypatch.context() as full:
             # A member whose disk has no space for a snapshot serves anyway.
             full.setattr(raft.Node, "save_snapshot", lambda _, given_up: given_up())
-            await restore(site)
+            await restore(site, CLOCK)
             assert_at_floor(site)
 
 

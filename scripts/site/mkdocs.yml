@@ -94,6 +94,7 @@ nav:
       - other-setups/migration.md
   - Reference:
       - reference/limits.md
+      - reference/resumed-watches.md
       - reference/errors.md
       - reference/compatibility.md
       - reference/performance.md

@@ -244,7 +244,12 @@ class TlsTransport:
 
     def _read_held(self) -> None:
         if self._unread and self._is_reading:
-            self.data_received(b"")
+            try:
+                self.data_received(b"")
+            except Exception as bug:
+                # Drop the connection, as the event loop does when it delivers the data itself.
+                self._fail(bug)
+                raise
 
     def _receive(self, data: bytes) -> None:
         incoming = self._incoming

@@ -2,6 +2,7 @@
 
 import asyncio
 import ssl
+import weakref
 from contextlib import suppress
 from random import Random
 from typing import Any, NamedTuple
@@ -63,6 +64,11 @@ class Client:
         self.server = TlsTransport(port.server, port.buffers, shutdown_seconds=SHUTDOWN_SECONDS)
         self.server.connection_made(self)
 
+    def next_handshake_bytes(self, count: int) -> bytes:
+        with suppress(ssl.SSLWantReadError):
+            self.tls.do_handshake()
+        return self._outgoing.read(count)
+
     def shake_hands(self) -> None:
         """Finish the client's part. In TLS 1.3, its last message then remains to be sent."""
         while True:
@@ -105,6 +111,9 @@ class Client:
     def resume_reading(self) -> None:
         self.is_paused = False
 
+    def get_write_buffer_size(self) -> int:
+        return self._incoming.pending
+
     def is_closing(self) -> bool:
         return bool(self.end)
 
@@ -134,6 +143,53 @@ async def test_interleaved_fragments_reach_the_right_connections(port: Port) -> 
     for number, client in enumerate(clients):
         assert client.application.received == messages[client]
         assert set(client.read()) == set(b"%d" % number)
+
+
+@virtual
+async def test_interleaved_handshakes_succeed_beside_an_open_connection(port: Port) -> None:
+    bystander, clients = await Client(port).connect(), [Client(port) for _ in range(3)]
+    for _ in range(100):
+        for size, client in enumerate(clients, 50):
+            client.server.data_received(client.next_handshake_bytes(size))
+            bystander.server.write(b".")
+    for client in clients:
+        await asyncio.wait_for(client.server.handshake(), 1)
+        client.server.write(b"response")
+        assert client.read() == b"response"
+    assert bystander.read() == b"." * 300
+
+
+@virtual
+async def test_output_of_a_read_goes_to_its_own_connection(port: Port, monkeypatch) -> None:
+    class Replying(ssl.SSLObject):
+        """Stands in for OpenSSL's own replies, such as the refusal of a renegotiation."""
+
+        def read(self, *arguments: Any) -> bytes:
+            self.write(b"reply")
+            return super().read(*arguments)
+
+    monkeypatch.setattr(port.server, "sslobject_class", Replying)
+    client = await Client(port).connect()
+    client.server.data_received(client.encrypt(b"request"))
+    assert client.read() == b"reply"
+
+
+@virtual
+async def test_bug_in_a_certificate_check_affects_one_connection(port: Port, monkeypatch) -> None:
+    class Faulty(ssl.SSLObject):
+        def do_handshake(self) -> None:
+            super().do_handshake()
+            raise LookupError
+
+    bystander = await Client(port).connect()
+    monkeypatch.setattr(port.server, "sslobject_class", Faulty)
+    faulty = Client(port)
+    for _ in range(2):
+        faulty.server.data_received(faulty.next_handshake_bytes(1 << 16))
+    with pytest.raises(LookupError):
+        await faulty.server.handshake()
+    bystander.server.write(b"response")
+    assert bystander.read() == b"response"
 
 
 @pytest.mark.parametrize("size", [1, 512 << 10, 1_200_000])
@@ -191,6 +247,40 @@ async def test_later_data_does_not_overtake_early_data(port: Port) -> None:
     client.server.data_received(client.encrypt(b"second"))
     await asyncio.sleep(0)
     assert client.application.received == b"first second"
+
+
+@virtual
+async def test_application_that_fails_on_early_data_loses_its_connection(port: Port) -> None:
+    """The event loop ensures that for all other data."""
+    client, reported = Client(port), []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: reported.append(context))
+    client.application.data_received = lambda data: 1 / 0
+    client.shake_hands()
+    client.server.data_received(client.encrypt(b"request"))
+    client.server.start(client.application)
+    await asyncio.sleep(1)
+    [bug] = [context["exception"] for context in reported]
+    assert isinstance(bug, ZeroDivisionError)
+    assert (client.end, client.application.events) == ("aborted", [bug])
+
+
+@virtual
+async def test_unsent_output_is_reported(port: Port) -> None:
+    client = await Client(port).connect()
+    client.server.write(bytes(100_000))
+    assert client.server.get_write_buffer_size() > 100_000
+    client.read()
+    assert client.server.get_write_buffer_size() == 0
+
+
+@virtual
+async def test_closed_connection_is_freed_before_the_shutdown_timeout(port: Port) -> None:
+    client = await Client(port).connect()
+    tls = weakref.ref(client.server.get_extra_info("ssl_object"))
+    client.server.data_received(client.close_notify())
+    await asyncio.sleep(0)
+    del client.server
+    assert tls() is None
 
 
 @virtual

@@ -72,6 +72,7 @@ def restart(client: Client) -> Client:
     [
         (200, None, [], (12, 16, 38)),
         (350, None, [], (108, 27, 99)),
+        (350, None, ["--backup-dir=s3://backups"], (86, 21, 99)),
         (1024, None, [], (462, 115, 372)),
         (1024, 256, [], (136, 34, 116)),
         (1024, 4096, [], (462, 115, 372)),
@@ -80,6 +81,8 @@ def restart(client: Client) -> Client:
     ],
 )
 def test_budgets_follow_the_lower_of_machine_and_container(machine, limit, flags, budgets, caplog):
+    if "--backup-dir=s3://backups" in flags:
+        pytest.importorskip("boto3")
     member, limit = SimulatedCluster(1).leader, limit and limit * MIB
     guarded = Container(member, limit, "--data-dir=memory:", *flags, machine=machine * MIB)
     guarded.budget.update()

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing, nullcontext
 from pathlib import Path
 from random import Random
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 import trustme
@@ -270,6 +270,17 @@ def test_prefix_above_the_backups_is_not_skipped_as_empty(
         assert ctl("snapshot", *command, "s3://bucket/old", "s3://bucket/empty").status == 0
 
 
+@pytest.mark.parametrize("piece", [1, 4, 5, 12])
+def test_upload_has_parts_of_equal_size_and_no_empty_one(piece: int) -> None:
+    bucket, data = MagicMock(), b"abcdefghijkl"
+    upload = pytest.importorskip(S3)._Upload(bucket, "name", 4)
+    for start in range(0, len(data), piece):
+        upload.write(data[start : start + piece])
+    upload.commit()
+    parts = [call.kwargs["Body"] for call in bucket.mock_calls if "Body" in call.kwargs]
+    assert parts == [b"abcd", b"efgh", b"ijkl"]
+
+
 def test_clients_share_one_description_of_the_api_without_its_documentation(store: StandIn) -> None:
     first, second = (open_location(URL)._client.meta.service_model for _ in range(2))
     assert first.metadata is second.metadata
@@ -286,6 +297,7 @@ def test_compact_descriptions_give_the_same_endpoints(
     for service in "s3", "sts", "sso", "sso-oidc":
         urls = {session.client(service, region).meta.endpoint_url for session in (ours, usual)}
         assert len(urls) == 1
+        assert ours.get_available_regions(service) == usual.get_available_regions(service)
     assert ours.get_available_regions("ec2") == []
 
 

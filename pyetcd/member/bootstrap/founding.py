@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, Protocol
 
 from pyetcd.backup.branch_choice import Locations
 from pyetcd.backup.evidence import Comparison, NewestBackup, Survivor
+from pyetcd.backup.forecast import STOP_LOCK_HOLDERS
 from pyetcd.base.system import real_time as time
 from pyetcd.base.system.logs import NOTICE
 from pyetcd.config import Config
@@ -126,7 +127,8 @@ class Founding:
                 return f"{found}, and {HAS_SERVED}"
             return (
                 f"{found}; restart {creator.member.name} with --if-backups-exist=restore to restore"
-                " it, or all members with --if-backups-exist=ignore to bootstrap an empty cluster"
+                " it, or all members with --if-backups-exist=ignore to bootstrap an empty cluster;"
+                f" {STOP_LOCK_HOLDERS}"
             )
         action = f"restores {backup}" if backup else "creates a new cluster"
         reason = f"all members run without data; {creator.member.name} {action}"

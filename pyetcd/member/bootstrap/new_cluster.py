@@ -11,6 +11,7 @@ from collections.abc import Callable
 from contextlib import aclosing
 from typing import Final
 
+from pyetcd.backup.forecast import STOP_LOCK_HOLDERS
 from pyetcd.base.parsers.urls import format_urls_map
 from pyetcd.config import Config
 from pyetcd.member.bootstrap.advice import already_bootstrapped, how_to_join
@@ -98,7 +99,7 @@ async def _describe_backups(backups: Backups) -> str:
     return path and (
         f"no cluster is responding, but the backup {path} exists; restart all members with"
         " --initial-cluster-state=auto --if-backups-exist=restore to restore it, or with"
-        " --if-backups-exist=ignore to bootstrap an empty cluster"
+        f" --if-backups-exist=ignore to bootstrap an empty cluster; {STOP_LOCK_HOLDERS}"
     )
 
 

@@ -214,7 +214,9 @@ async def test_member_with_other_flags_prevents_a_cluster() -> None:
 async def test_members_wait_while_backups_exist() -> None:
     backups = FakeBackups("/b/2020.db")
     pair = Pair(backups)
-    assert "has the backup /b/2020.db; restart" in str(await pair.run(30))
+    reason = str(await pair.run(30))
+    assert "has the backup /b/2020.db; restart" in reason
+    assert "stop the services that use locks" in reason
     assert b'"member"' not in pair.own.page(), "release 1.1 would ignore the backup"
     backups.newest = ""
     assert isinstance(await pair.run(2 * BACKUP_SECONDS), Identity)

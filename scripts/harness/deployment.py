@@ -92,7 +92,9 @@ class Deployment:
         for path in self._endpoint_files():
             path.unlink()
         # The command records its folders in the user's configuration.
-        variables = {"PYTHONPATH": IMPORT_PATH, "XDG_CONFIG_HOME": str(self.directory / "config")}
+        variables = {"XDG_CONFIG_HOME": str(self.directory / "config")}
+        if command[0] == sys.executable:  # Another installation must import its own modules.
+            variables["PYTHONPATH"] = IMPORT_PATH
         subprocess.run(
             [*command, "init", *arguments, "--dir", self.folder],
             env=os.environ | variables,

@@ -228,6 +228,8 @@ def test_changes_that_a_restarted_member_no_longer_has_only_split_the_period() -
     with BackedUpCluster(1, interval=20, changes=3, snapshot_count=5) as cluster:
         storage = cluster.storage
         cluster.run(20 - cluster.now % 20 + 17)
+        # As if the crash came before the uploads that the snapshots trigger
+        cluster.leader.server.applier.before_capture = lambda: None
         count = len(storage.backups)
         write_until(cluster, lambda: len(storage.backups) > count)
         cluster.kill(cluster.leader)

@@ -1,6 +1,7 @@
 """Connects an application that loads its settings at import to a test server."""
 
 import asyncio
+import itertools
 import logging
 import os
 import warnings
@@ -60,6 +61,7 @@ class Application:
         self._url = server.url
         self._kvs = kvs
         self._cache_folder = cache_folder
+        self._test_numbers = itertools.count()
         self._settings: WeakSet[LiveSettings[Any]] = WeakSet()
 
     @classmethod
@@ -92,10 +94,13 @@ class Application:
 
     def reset(self) -> None:
         """Leave only the settings on the server, and wait until the application uses them."""
-        for file in self._cache_folder.iterdir():
-            with suppress(OSError):
-                file.unlink()
+        # Emptying the folder would not do, because closed settings may still be saving their file.
+        folder = self._cache_folder / str(next(self._test_numbers))
+        folder.mkdir(parents=True)
+        os.environ[sandbox.CACHE_VARIABLE] = str(folder)
         for settings in self._open_settings():
+            if (cache := settings._good.cache) is not None:
+                cache.path = folder / cache.path.name
             settings._good.forget_offer()  # The previous test may have changed the parsed object.
         # The application would warn that its settings have disappeared.
         logger = logging.getLogger("pyetcd.client")

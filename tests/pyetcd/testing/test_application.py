@@ -77,11 +77,15 @@ from pyetcd.client import InvalidSettings
 def start(etcd):
     return etcd.client.settings("other/", lambda keys: keys["a"], cache_file="other.json")
 
+closed = []
+
 def test_first(etcd):
     etcd.client.put("other/a", "1")
-    start(etcd).close()
+    with start(etcd) as settings:
+        closed.append(settings)
 
 def test_second(etcd):
+    closed[0]._good.save()  # A background save can outlast `close`.
     with pytest.raises(InvalidSettings):
         start(etcd)
 """

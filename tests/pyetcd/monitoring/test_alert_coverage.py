@@ -6,10 +6,10 @@ from pathlib import Path
 
 import yaml
 
-from pyetcd import monitoring
-
-PACKAGE = Path(monitoring.__file__).parent
-DOCS = Path(__file__).parents[3] / "docs"
+ROOT = Path(__file__).parents[3]
+# In the checkout, because a wheel has no documents
+PACKAGE = ROOT / "pyetcd" / "monitoring"
+DOCS = ROOT / "docs"
 
 
 def alerts() -> dict[str, str]:

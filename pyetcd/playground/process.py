@@ -16,14 +16,15 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from pyetcd.config.inheritance import harmless_variables
-
 CAN_PAUSE: Final = sys.platform != "win32"
 _POLL_SECONDS: Final = 0.02
 _STOP_SECONDS: Final = 5.0
 # The prefixes of the settings that are not inherited, because they would open ports to the network,
-# or send the log elsewhere
-_OUTSIDE_SETTINGS: Final = ("listen-", "log-output", "enable-log-rotation")
+# or make the playground use the files or the members of another cluster
+_OUTSIDE_SETTINGS: Final = (
+    *("config-file", "listen-", "discovery", "wal-dir", "take-over-data-dir"),
+    *("backup-", "if-backups-exist", "audit-log-output", "log-output", "enable-log-rotation"),
+)
 
 
 class MemberProcess:
@@ -34,7 +35,11 @@ class MemberProcess:
         # ignores the PYTHON variables, as the archive's commands do.
         command = [sys.executable, "-I" if sys.flags.isolated else "-P", "-m", __name__]
         command += [f"--{flag}={value}" for flag, value in flags.items()]
-        environment = harmless_variables((*_OUTSIDE_SETTINGS, *flags))
+        names = (*_OUTSIDE_SETTINGS, *flags)
+        ignored = [f"ETCD_{name.upper().replace('-', '_')}" for name in names]
+        environment = {
+            name: value for name, value in os.environ.items() if not name.startswith(tuple(ignored))
+        }
         # A separate process group keeps Ctrl-C from reaching the member. Because the group stays in
         # this session, the kernel wakes a paused member if the playground dies.
         if sys.platform == "win32":

@@ -1,5 +1,6 @@
 """Runs a real etcd binary in a separate process."""
 
+import os
 import shutil
 import signal
 import subprocess
@@ -12,7 +13,6 @@ from unittest import SkipTest
 
 from pyetcd.base.system import real_time as time
 from pyetcd.base.system import shell
-from pyetcd.config.inheritance import harmless_variables
 from pyetcd.testing import gateway
 from pyetcd.testing.network import Port, client_flags
 from pyetcd.testing.next_write import NextWrite
@@ -60,7 +60,10 @@ class Executable(OtherProcess):
         # Save the working directory and environment for restarts, because tests may change them
         # later. The environment matters because etcd also reads flags from it.
         self._working_directory = Path.cwd()
-        self._variables = harmless_variables()
+        self._variables = dict(os.environ)
+        # A test must not write to a real cluster's backups, or restore them.
+        for variable in ("ETCD_BACKUP_DIR", "ETCD_IF_BACKUPS_EXIST"):
+            self._variables.pop(variable, None)
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:

@@ -61,16 +61,14 @@ def writer(transport: str, server: Server) -> Iterator[Callable[[str, str], obje
         yield lambda key, value: put(PutRequest(key.encode(), value.encode()).encode(), timeout=10)
 
 
-def test_executable_inherits_limits_but_not_the_places_of_a_real_cluster(tmp_path, monkeypatch):
-    for name in ("BACKUP_DIR", "WAL_DIR", "AUDIT_LOG_OUTPUT"):
-        monkeypatch.setenv(f"ETCD_{name}", str(tmp_path / name))
-    monkeypatch.setenv("ETCD_MAX_REQUEST_BYTES", "1000")
+def test_executable_inherits_its_settings_but_no_backup_location(tmp_path, monkeypatch):
+    monkeypatch.setenv("ETCD_WAL_DIR", str(tmp_path / "wal"))
+    # Either of these would keep the server from starting.
+    monkeypatch.setenv("ETCD_BACKUP_DIR", "ftp://backups")
+    monkeypatch.setenv("ETCD_IF_BACKUPS_EXIST", "restore")
     with Server(command=PYETCD) as server:
         server.client.put("k", "v")
-        with pytest.raises(ClientError, match="too large"):
-            server.client.put("k", "v" * 2000)
-        server.stop()
-    assert list(tmp_path.iterdir()) == []
+        assert (tmp_path / "wal").is_dir()
 
 
 def test_executable_restarts_with_its_keys(server: Server) -> None:

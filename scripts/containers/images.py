@@ -10,8 +10,8 @@ from typing import Final
 from scripts.containers.docker import BITNAMI_IMAGE, ETCD_IMAGE, IMAGE, OLD_IMAGE, docker
 from scripts.containers.engine import HOST_NETWORK, private_engine
 from scripts.containers.systems import BASE, CACHE, build_tools
+from scripts.harness.building import run, stage
 from scripts.harness.releases import ROOT
-from scripts.machines.building import run, stage
 
 BASE_IMAGE: Final = "debian:trixie-slim"
 GO_PROGRAM: Final = CACHE / "go" / "main"

@@ -6,8 +6,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from scripts.harness.building import PIP, PRIVATE, bootstrap, run, stage, wheel_options
 from scripts.harness.releases import ROOT
-from scripts.machines.building import PIP, PRIVATE, bootstrap, run, stage, wheel_options
 
 CACHE: Final = ROOT / "build" / "containers"
 # A stand-in for the image's base, so that no registry is needed

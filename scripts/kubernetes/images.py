@@ -4,8 +4,8 @@ from typing import Final
 
 from scripts.containers.images import build_commit, build_image, private_builder
 from scripts.containers.systems import CACHE, TOOLS, build_tools
+from scripts.harness.building import run, stage
 from scripts.harness.releases import RELEASES, ROOT
-from scripts.machines.building import run, stage
 
 ARCHIVE: Final = CACHE / "kubernetes-images.tar"
 # The name in the manual

@@ -2,7 +2,6 @@
 
 __main__.py       runs the tasks, and reports their results
 image.py          builds the machines' system and the wheels to install
-building.py       the tools for that, which scripts/containers also uses
 sandbox.py        the namespaces that keep the machines away from the host
 machine.py        one machine: boots it, cuts its power, fills its disk
 administrator.py  runs commands, and checks what they leave behind

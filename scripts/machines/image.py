@@ -6,8 +6,8 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
+from scripts.harness.building import PIP, bootstrap, run, stage, wheel_options
 from scripts.harness.releases import PREVIOUS, RELEASES, ROOT
-from scripts.machines.building import PIP, bootstrap, run, stage, wheel_options
 
 CACHE: Final = ROOT / "build" / "machines"
 SYSTEM: Final = CACHE / "system"

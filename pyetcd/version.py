@@ -4,14 +4,15 @@
 Do not move this file: the `pyetcd apply` of every release recognizes the sources by it.
 """
 
+import re
 from typing import Final
 
 from pyetcd.protocol import v2_errors
 
-VERSION: Final = "1.9.0"
+VERSION: Final = "1.10.0"
 
 # The release to which a cluster can roll back, and the latest command version that it understands
-PREVIOUS_RELEASE: Final = "1.8"
+PREVIOUS_RELEASE: Final = "1.9"
 PREVIOUS_COMMAND_VERSION: Final = 3
 
 # The value of "etcdserver" in the `/version` response.
@@ -34,3 +35,8 @@ IS_COMPILED: Final = not v2_errors.__file__.endswith((".py", ".pyc"))
 def major_minor(version: str) -> str:
     """Shorten a version for log lines, for example "3.6.0" to "3.6"."""
     return ".".join(version.split(".")[:2])
+
+
+def version_key(version: str) -> tuple[int, ...]:
+    """Return the numbers in a version, which order "1.9.0" before "1.10.0", unlike its text."""
+    return tuple(map(int, re.findall(r"[0-9]{1,9}", version)))

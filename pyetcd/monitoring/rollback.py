@@ -12,11 +12,17 @@ from typing import Final
 from pyetcd.http import JSON_HEAD, Request
 from pyetcd.protocol.v2_errors import EtcdError, RaftInternal
 from pyetcd.server.server import MemberServer
-from pyetcd.version import PREVIOUS_COMMAND_VERSION, PREVIOUS_RELEASE, VERSION, major_minor
+from pyetcd.version import (
+    PREVIOUS_COMMAND_VERSION,
+    PREVIOUS_RELEASE,
+    VERSION,
+    major_minor,
+    version_key,
+)
 
 # How long to wait for a quorum: longer than an election, shorter than pyetcdctl's default timeout
 QUORUM_SECONDS: Final = 3.0
-_RELEASE: Final = re.compile(r"(\d{1,9})\.(\d{1,9})\.\S*")
+_RELEASE: Final = re.compile(r"\d{1,9}\.\d{1,9}\.\S*")
 
 
 class RollbackPage:
@@ -37,7 +43,7 @@ class RollbackPage:
         versions = [self._version_of(member.id) for member in members]
         release, understood = PREVIOUS_RELEASE, PREVIOUS_COMMAND_VERSION
         feature = server.cluster.used_feature
-        if any(_minor(version) > _minor(VERSION) for version in versions):
+        if any(version_key(version)[:2] > version_key(VERSION)[:2] for version in versions):
             # A peer runs a newer release, so a rollback would return to this member's release. That
             # release clearly understands every entry that this member has already applied.
             release, understood = major_minor(VERSION), server.cluster.used_version
@@ -66,8 +72,3 @@ class RollbackPage:
             return VERSION
         found = _RELEASE.match(transport.introduction(member_id))
         return found[0] if found and transport.hears(member_id) else ""
-
-
-def _minor(version: str) -> tuple[int, int]:
-    found = _RELEASE.match(version)
-    return (int(found[1]), int(found[2])) if found else (0, 0)

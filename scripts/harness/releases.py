@@ -22,6 +22,7 @@ RELEASES: Final = {
     "1.6.0": "1589b315",
     "1.7.0": "ad28bd73",
     "1.8.0": "9f606511",
+    "1.9.0": "32dfe6f2",
 }
 # The latest release, to which a cluster that runs these sources must be able to roll back
 PREVIOUS: Final = list(RELEASES)[-1]

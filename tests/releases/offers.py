@@ -62,7 +62,7 @@ def read_offers() -> dict[str, set[str]]:
 def _write_offers(recorded: dict[str, set[str]]) -> None:
     sections = defaultdict(list)
     for fact in sorted(set().union(*recorded.values())):
-        releases = [release for release in sorted(recorded) if fact in recorded[release]]
+        releases = [release for release in recorded if fact in recorded[release]]
         sections[" ".join(releases)].append(f"{fact}\n")
     OFFERS.write_text(
         "\n".join(f"[{names}]\n{''.join(sections[names])}" for names in sorted(sections))

@@ -9,7 +9,13 @@ from pyetcd.member.bootstrap import Identity
 from pyetcd.server import commands
 from pyetcd.server.commands import decode
 from pyetcd.testing.reset import Reset
-from pyetcd.version import PREVIOUS_COMMAND_VERSION, PREVIOUS_RELEASE, VERSION, major_minor
+from pyetcd.version import (
+    PREVIOUS_COMMAND_VERSION,
+    PREVIOUS_RELEASE,
+    VERSION,
+    major_minor,
+    version_key,
+)
 from raft import CONFIG, DiskStorage, StorageConfig, decode_change
 from raft.codec import decode_envelopes, encode_envelopes
 from raft.transport.handshake import check_hello, decode_hello
@@ -83,7 +89,7 @@ def test_commands_that_a_release_lacks_have_a_later_version(release: Path) -> No
 
 def test_rollback_target_is_the_last_recorded_release(tmp_path: Path) -> None:
     earlier = [version for version in RELEASES if major_minor(version) != major_minor(VERSION)]
-    last = max(earlier, key=lambda version: [*map(int, version.split("."))])
+    last = max(earlier, key=version_key)
     assert major_minor(last) == PREVIOUS_RELEASE
     shutil.unpack_archive(Path(__file__).with_name(f"{last}.zip"), tmp_path)
     assert start(tmp_path / "log").applier.cluster.command_version == PREVIOUS_COMMAND_VERSION

@@ -6,6 +6,7 @@ from typing import Final
 from pyetcd.monitoring.issues.issue import CRITICAL, WARNING, Issue, duration_text, expiry_text
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report
+from pyetcd.version import version_key
 
 # These three thresholds match those in `alerts.yaml`.
 _CERTIFICATE_SECONDS: Final = 14 * 86400
@@ -23,7 +24,8 @@ def version_issues(members: Sequence[Observed]) -> Iterator[Issue]:
             names.setdefault(version, []).append(member.label)
     if len(names) > 1:
         listed = "; ".join(
-            f"{version} on {', '.join(labels)}" for version, labels in sorted(names.items())
+            f"{version} on {', '.join(names[version])}"
+            for version in sorted(names, key=version_key)
         )
         remedy = "Finish the upgrade."
         if any(observed.is_outdated for observed in members):

@@ -134,6 +134,11 @@ def test_each_check_has_its_own_cause(check, fine, wrong):
             assert check in checks(observed)
 
 
+def test_mixed_versions_are_listed_from_the_oldest_to_the_newest():
+    (issue,) = verdict(members(version="1.10.0")).issues
+    assert issue.text == "The versions differ: 1.2.0 on m1, m2; 1.10.0 on m3."
+
+
 @pytest.mark.parametrize(
     ("fields", "setting"),
     [

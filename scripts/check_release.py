@@ -1,7 +1,8 @@
 """Runs every check of a release that has not yet passed on this code, and prints a summary.
 
 A step's log and result are kept under a digest of the committed files and of its command, so they
-never count for other code. Run it as root in a disposable machine, because it installs packages.
+never count for other code. If only pages have changed since a step passed, it repeats just the part
+that reads them. Run it as root in a disposable machine, because it installs packages.
 """
 
 import argparse
@@ -19,7 +20,7 @@ from typing import Final, NamedTuple
 RESULTS: Final = Path("build/check-release")
 # Inherited variables that would make a step check less
 _NARROWING: Final = (
-    *("MAKEFLAGS", "PYTEST_ADDOPTS", "ARGS", "COMPILED", "ONLY"),
+    *("MAKEFLAGS", "PYTEST_ADDOPTS", "ARGS", "CHANGED_PAGES", "COMPILED", "ONLY"),
     *("PLAIN", "SECONDS", "SEED", "SMALL_STEPS", "TESTS"),
 )
 
@@ -32,9 +33,15 @@ class Step(NamedTuple):
     unread: tuple[str, ...] = ()
     # The exceptions to those patterns
     read: tuple[str, ...] = ()
+    # The command that suffices if only pages have changed. They are in $CHANGED_PAGES, which makes
+    # pytest run only the tests that read them; see tests/changes/pages.py.
+    recheck: str = ""
 
 
-_MANUAL: Final = ("docs", "*.md")
+_MANUAL: Final = ("docs/pictures", "*.md")
+# Every installation reads this page, so it counts as code.
+_PACKAGED: Final = ("README.md",)
+_PYTEST: Final = ".venv/bin/python -m pytest --timeout=900"
 _MACHINES: Final = ("scripts/machines",)
 _CONTAINERS: Final = (*_MACHINES, "scripts/containers")
 _KUBERNETES: Final = (*_CONTAINERS, "scripts/kubernetes", "deploy/chart", "docs/*/kubernetes.md")
@@ -46,16 +53,29 @@ _CLIENTS: Final = (
     ' ARGS="--results $RESULTS/trials --rounds 1 {}"'
 )
 STEPS: Final = (
-    Step("ci", "make ci"),
+    Step("ci", "make ci", _MANUAL, _PACKAGED, f"make lint && CI=true {_PYTEST} -m 'not extended'"),
     # The digest is the first seed, so new code gets new seeds, but a retry cannot evade a failure.
     Step(
         "sim",
         "make sim SECONDS=300 FIRST=${RESULTS##*-}",
         (*_MANUAL, *_KUBERNETES, *_COMPARISON, ".ci", "*/test_*.py", "tests/mutants"),
     ),
-    Step("test-extended", "make test-extended"),
+    Step(
+        "test-extended",
+        "make test-extended",
+        _MANUAL,
+        _PACKAGED,
+        f"make site && {_PYTEST} --ignore tests/deploy/test_archive.py"
+        " -m 'extended and not (systemd or containers or kubernetes)'",
+    ),
     Step("faults", "make faults", _OPTIONAL),
-    Step("test-archive", "make test-archive", (*_MANUAL, ".ci", "deploy/chart")),
+    Step(
+        "test-archive",
+        "make test-archive",
+        (*_MANUAL, ".ci", "deploy/chart"),
+        (),
+        "make test-archive",
+    ),
     Step("test-machines", "make test-machines", _OPTIONAL, _MACHINES),
     Step("test-kubernetes", "make test-kubernetes", _OPTIONAL, _KUBERNETES),
     Step("test-containers", "make test-containers", _OPTIONAL, _CONTAINERS),
@@ -83,15 +103,15 @@ def main(arguments: Sequence[str], steps: Sequence[Step] = STEPS) -> int:
     folders = {step: RESULTS / f"{step.name}-{_digest(step)}" for step in steps}
     with suppress(KeyboardInterrupt):
         for step, folder in folders.items():
-            if step.name not in selected or (folder / "passed").exists():
+            if step.name not in selected or _has_passed(step, folder):
                 continue
             if not _run(step, folder, checkout):
                 print(f"The checkout has changed during {step.name}, so that step does not count.")
                 break
     print(f"\nRelease checks of commit {commit}:")
     for step, folder in folders.items():
-        print(f"  {step.name:<18} {_describe(folder)}")
-    remaining = [step.name for step in steps if not (folders[step] / "passed").exists()]
+        print(f"  {step.name:<18} {_describe(step, folder)}")
+    remaining = [step.name for step in steps if not _has_passed(step, folders[step])]
     print(f"Still to pass: {', '.join(remaining)}" if remaining else "All steps have passed.")
     return 1 if remaining else 0
 
@@ -102,27 +122,53 @@ def _run(step: Step, folder: Path, checkout: object) -> bool:
     (folder / "failed").unlink(missing_ok=True)
     environment = {name: value for name, value in os.environ.items() if name not in _NARROWING}
     environment["RESULTS"] = str(folder)
-    print(f"Running {step.name}; its output goes to {folder}.log", flush=True)
+    if pages := _changed_pages(step, folder):
+        environment["CHANGED_PAGES"] = pages
+    part = f" for {pages}" if pages else ""
+    print(f"Running {step.name}{part}; its output goes to {folder}.log", flush=True)
     started = time.monotonic()
     try:
         with open(f"{folder}.log", "a") as log:
-            command = ["sh", "-c", step.command]
+            command = ["sh", "-c", step.recheck if pages else step.command]
             status = subprocess.call(
                 command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
     finally:
-        if not (is_unchanged := _checkout_state() == checkout):
+        if not (is_unchanged := _checkout_state() == checkout) and not pages:
             shutil.rmtree(folder)
     if is_unchanged:
-        minutes = (time.monotonic() - started) / 60
-        (folder / ("failed" if status else "passed")).write_text(f"{minutes:.0f} min")
+        result = f"{(time.monotonic() - started) / 60:3.0f} min{part}"
+        if status:
+            (folder / "failed").write_text(result)
+        else:
+            (folder / "pages").write_text(_pages())
+            with open(folder / "passed", "a") as passed:
+                passed.write(f", and {result.lstrip()}" if pages else result)
     return is_unchanged
 
 
-def _describe(folder: Path) -> str:
-    for outcome in ("passed", "failed"):
-        if (folder / outcome).exists():
-            return f"{outcome} after {(folder / outcome).read_text():>7}  {folder}.log"
+def _has_passed(step: Step, folder: Path) -> bool:
+    return (folder / "passed").exists() and not _changed_pages(step, folder)
+
+
+def _changed_pages(step: Step, folder: Path) -> str:
+    """Return the names of the pages that were edited, added or deleted since the step passed."""
+    if not (step.recheck and (folder / "passed").exists()):
+        return ""
+    lines = {*(folder / "pages").read_text().splitlines()} ^ {*_pages().splitlines()}
+    return " ".join(sorted({line.partition("\t")[2] for line in lines}))
+
+
+def _pages() -> str:
+    return _git("ls-files", "--stage", "--", *_MANUAL)
+
+
+def _describe(step: Step, folder: Path) -> str:
+    outcome = "passed" if _has_passed(step, folder) else "failed"
+    if (folder / outcome).exists():
+        return f"{outcome} after {(folder / outcome).read_text()}  {folder}.log"
+    if pages := _changed_pages(step, folder):
+        return f"not run for {pages}"
     return "interrupted" if folder.exists() else "not run"
 
 

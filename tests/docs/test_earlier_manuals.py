@@ -96,8 +96,7 @@ def examples(page: str) -> set[str]:
 
 def find_pages() -> dict[str, str]:
     """Return the pages that have examples of their own, by release and name."""
-    pages = [*(ROOT / "docs").rglob("*.md"), ROOT / "raft" / "README.md"]
-    known = examples("".join(path.read_text() for path in pages))
+    known: set[str] = set()
     found = {}
     for release, commit in reversed(RELEASES.items()):
         for name in PAGES:

@@ -19,6 +19,10 @@ CHEAP = (
     Step("c", "printf c >>build/ran", unread=("*.md",)),
 )
 
+RECHECKED = [
+    CHEAP[1]._replace(unread=("*.md",), recheck='printf "$CHANGED_PAGES" >>build/ran; . build/b.sh')
+]
+
 
 @pytest.fixture(autouse=True)
 def project(tmp_path, monkeypatch):
@@ -27,11 +31,11 @@ def project(tmp_path, monkeypatch):
     os.utime("code.py", (0, 0))
 
 
-def run(*arguments: str, b: str = "true") -> tuple[int, str]:
+def run(*arguments: str, b: str = "true", steps=CHEAP) -> tuple[int, str]:
     """Return the exit code and the steps that ran, of which the second runs the command `b`."""
     Path("build/ran").write_text("")
     Path("build/b.sh").write_text(b)
-    return main(arguments, CHEAP), Path("build/ran").read_text()
+    return main(arguments, steps), Path("build/ran").read_text()
 
 
 def test_only_the_failed_step_is_repeated(capsys):
@@ -67,6 +71,43 @@ def test_results_do_not_count_after_a_change(changed, repeated):
     assert run(b="test ! -e $RESULTS/part") == (0, repeated)
 
 
+def test_only_the_pages_that_have_changed_since_the_last_success_are_checked_again():
+    assert run(steps=RECHECKED) == (0, "b")
+    commit({"README.md": "2"})
+    assert run(steps=RECHECKED, b="false") == (1, "README.md")
+    commit({"new.md": "1"})
+    assert run(steps=RECHECKED) == (0, "README.md new.md")
+    assert run(steps=RECHECKED) == (0, "")
+    Path("new.md").unlink()
+    commit({})
+    assert run(steps=RECHECKED) == (0, "new.md")
+    commit({"README.md": "3", "code.py": "2"})
+    assert run(steps=RECHECKED) == (0, "b")
+
+
+def test_page_alone_is_not_checked_before_the_whole_step_has_passed():
+    assert run(steps=RECHECKED, b="false") == (1, "b")
+    commit({"README.md": "2"})
+    assert run(steps=RECHECKED) == (0, "b")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "b", "summary"),
+    [
+        (["--steps"], "true", "not run for README.md"),
+        ([], "false", "failed after"),
+        ([], "touch README.md code.py", "not run for README.md"),
+    ],
+)
+def test_step_has_not_passed_while_a_page_is_unchecked(capsys, arguments, b, summary):
+    run(steps=RECHECKED)
+    commit({"README.md": "2"})
+    capsys.readouterr()
+    assert run(*arguments, steps=RECHECKED, b=b)[0] == 1
+    assert re.search(f"b +{summary}", capsys.readouterr().out)
+    assert run(steps=RECHECKED) == (0, "README.md")
+
+
 @pytest.mark.parametrize("changed", ["code.py", "new.py"])
 def test_uncommitted_code_is_rejected(changed):
     Path(changed).write_text("2")
@@ -84,15 +125,18 @@ def test_step_does_not_count_if_the_code_changes_meanwhile(edit):
 def test_variables_of_the_caller_cannot_narrow_a_step(monkeypatch):
     monkeypatch.setenv("ONLY", "raft")
     monkeypatch.setenv("MAKEFLAGS", "--ignore-errors")
-    assert run(b='test -z "$ONLY$MAKEFLAGS"') == (0, "abc")
+    monkeypatch.setenv("CHANGED_PAGES", "README.md")
+    assert run(b='test -z "$ONLY$MAKEFLAGS$CHANGED_PAGES"') == (0, "abc")
 
 
 @pytest.mark.parametrize(
     ("changed", "repeated"),
     [
         ("pyetcd/new.py", [step.name for step in STEPS]),
-        ("docs/new.md", ["ci", "test-extended"]),
-        ("docs/other-setups/kubernetes.md", ["ci", "test-extended", "test-kubernetes"]),
+        ("docs/new.md", []),
+        ("docs/pictures/new.png", []),
+        ("README.md", ["ci", "test-extended"]),
+        ("docs/other-setups/kubernetes.md", ["test-kubernetes"]),
         ("deploy/chart/new.yaml", ["ci", "test-extended", "test-kubernetes", "mutation-test"]),
         ("tests/raft/test_new.py", ["ci", "test-extended", "test-archive", "mutation-test"]),
         (
@@ -102,10 +146,10 @@ def test_variables_of_the_caller_cannot_narrow_a_step(monkeypatch):
     ],
 )
 def test_real_steps_are_repeated_if_they_read_the_changed_file(capsys, changed, repeated):
-    steps = [step._replace(command="true") for step in STEPS]
+    steps = [step._replace(command="true", recheck=step.recheck and "true") for step in STEPS]
     main([], steps)
     capsys.readouterr()
-    commit({changed: "1"})
+    commit({changed: "2"})
     main([], steps)
     assert re.findall(r"Running (\S+);", capsys.readouterr().out) == repeated
 

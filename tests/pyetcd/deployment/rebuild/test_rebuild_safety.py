@@ -1,5 +1,6 @@
 """A rebuild trusts no single machine too far, and loses nothing that only one of them has."""
 
+import json
 from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
@@ -11,7 +12,7 @@ from pyetcd.deployment.rebuild import folder
 from pyetcd.deployment.rebuild.reading import Reader
 from tests.pyetcd.deployment import company
 from tests.pyetcd.deployment.apply.lab import Lab, source
-from tests.pyetcd.deployment.apply.model import ADMIN, ETC, SETTINGS
+from tests.pyetcd.deployment.apply.model import ADMIN, ETC, SETTINGS, read_client
 from tests.pyetcd.deployment.clusters import CLUSTER
 from tests.pyetcd.deployment.rebuild.rebuilding import rebuild, refused
 
@@ -163,3 +164,64 @@ def test_originals_of_an_earlier_rebuild_are_kept_out_of_git(lab: Lab) -> None:
         place = CLUSTER / f"before-rebuild-{number}"
         assert (place / "admin/secrets.env").read_text() == f"OTHER={number}\n"
         assert (place / ".gitignore").read_text() == "*\n"
+
+
+def test_restore_that_another_copy_has_finished_is_not_demanded_again(lab: Lab) -> None:
+    lab.deploy(1)
+    old = lab.state()
+    lab.set("ETCD_MAX_WALS=7")
+    lab.apply("--allow-downtime")
+    lab.load_folder(old)
+    state = ADMIN / "state.json"
+    state.write_text(json.dumps(json.loads(state.read_text()) | {"is_restoring": True}))
+    rebuild(lab, has_folder=True)
+    lab.check_idle()
+
+
+def test_old_copy_admits_that_it_may_not_know_all_certificates(lab: Lab) -> None:
+    lab.deploy(1)
+    old = lab.state()
+    lab.init("client app")
+    lab.set("ETCD_MAX_WALS=7")
+    lab.apply("--allow-downtime")
+    lab.load_folder(old)
+    assert "Warning" not in lab.init("list")
+    rebuild(lab, has_folder=True)
+    assert "Warning" in lab.init("list")
+
+
+def test_variable_that_the_old_copy_keeps_secret_stays_out_of_git(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.set("ETCD_MAX_WALS=7", "secrets.env")
+    lab.apply("--allow-downtime")
+    rebuild(lab, has_folder=True)
+    assert "WALS=7" in (ADMIN / "secrets.env").read_text()
+    assert "WALS=7" not in (ADMIN / "shared.env").read_text()
+
+
+def test_folder_has_the_balancers_of_the_preferred_member(lab: Lab) -> None:
+    lab.deploy()
+    lab.power_off(3)
+    lab.init("balancer lb")
+    lab.fail()
+    lab.power_on(3)
+    rebuild(lab, "rebuild-folder 10.0.0.1 --prefer node1")
+    assert (ADMIN / "balancers.txt").read_text() == "lb\n"
+
+
+def test_machines_with_different_releases_disagree(lab: Lab) -> None:
+    lab.deploy()
+    earlier = lab.world.host(1).program
+    lab.apply(source("1.6"))
+    lab.world.host(1).program = earlier
+    assert "the release\n    node1: 1.5" in refused(lab)
+
+
+def test_revocation_that_no_machine_has_yet_is_kept(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.init("client app")
+    app = read_client(CLUSTER / "clients/app")["client.pem"]
+    lab.init("revoke app")
+    rebuild(lab, has_folder=True)
+    lab.apply()
+    assert [process.admits(app) for _, process in lab.world.running()] == [False]

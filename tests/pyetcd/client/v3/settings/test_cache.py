@@ -23,7 +23,7 @@ def snapshot(revision=5, loaded_at=10, received_at=20):
 
 @pytest.fixture
 def file(tmp_path):
-    file = CacheFile(tmp_path / "new" / "cache.json", "app/", ["http://a", "http://b"])
+    file = CacheFile(tmp_path / "new" / "app" / "cache.json", "app/", ["http://a", "http://b"])
     file.save(snapshot())
     return file
 

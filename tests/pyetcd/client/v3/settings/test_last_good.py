@@ -57,3 +57,26 @@ def test_every_exception_but_an_interrupt_only_rejects_the_change():
     assert "CancelledError" in str(good.rejection)
     with pytest.raises(KeyboardInterrupt):
         good.offer(snapshot("2", 2))
+
+
+def test_cached_value_is_current_once_the_cluster_confirms_it(file):
+    good = LastGood("app/", dict, file)
+    good.fall_back(snapshot("1", 1), Unavailable(()))
+    good.offer(snapshot("1", 2))
+    assert (good.stale_since, file.load().revision) == (None, 2)
+
+
+def test_rejection_is_cleared_if_the_cluster_returns_to_the_cached_keys(file):
+    good = LastGood("app/", lambda keys: int(keys["rate"]), file)
+    good.offer(snapshot("invalid", 2))
+    good.fall_back(snapshot("1", 1), good.rejection)
+    good.offer(snapshot("1", 3))
+    assert (good.value, good.rejection, good.stale_since) == (1, None, None)
+
+
+def test_keys_that_are_rejected_again_reach_neither_the_value_nor_the_file(file):
+    good = LastGood("app/", lambda keys: int(keys["rate"]), file)
+    for revision, rate in enumerate(["1", "invalid", "invalid"], 1):
+        good.offer(snapshot(rate, revision))
+    assert (good.value, file.load().values) == (1, {"rate": "1"})
+    assert good.rejection is not None

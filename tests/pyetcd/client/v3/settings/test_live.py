@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import pytest
 import trustme
@@ -23,6 +24,7 @@ from pyetcd.client import (
     tls_context,
 )
 from pyetcd.client.v3.settings import follower
+from pyetcd.client.v3.settings.cache import CacheFile
 from pyetcd.testing import Server
 from scripts.harness.processes import Cluster, wait_for
 
@@ -168,6 +170,29 @@ def test_cluster_wins_after_a_restore_to_an_earlier_revision(tmp_path):
         assert config.value == client.settings("app/", parse, cache_file=file).value == 1
 
 
+def test_deletion_arrives_although_it_was_compacted_during_an_outage(server, tmp_path):
+    file, link = tmp_path / "cache.json", server.link()
+    server.client.put("app/old", "1")
+    with Client(link.url) as client:
+        config = client.settings("app/", dict, cache_file=file)
+        link.crash()
+        server.client.delete("app/old")
+        server.client.compact(server.client.put("other", "1"))
+        link.heal()
+        config.wait_for(wait_seconds=60)
+        assert (config.value, config.error) == ({"rate": "1"}, None)
+    assert '"old"' not in file.read_text()
+
+
+def test_cache_is_saved_at_most_once_per_update(server, start, monkeypatch):
+    config = start()
+    config.wait_for()
+    monkeypatch.setattr(CacheFile, "save", save := Mock())
+    for _ in range(10):
+        config.wait_for(server.client.put("other", "1"))
+    assert save.call_count <= config._followers.get().source.version
+
+
 def test_unwritable_cache_stops_nothing_and_is_written_later(server, start, tmp_path, monkeypatch):
     monkeypatch.setattr(follower, "_SAVE_RETRY_SECONDS", 0.05)
     file = tmp_path / "blocked" / "cache.json"
@@ -197,6 +222,8 @@ def test_rejected_login_is_raised_at_the_start_and_reported_later(server, start,
     root.user_grant_role("app", "root")
     wait_for(lambda: (config.value, config.error) == (2, None), 30, "the recovery")
     assert "cannot read the settings under 'app/'" in caplog.text
+    server.kill()
+    wait_for(lambda: isinstance(config.error, Unavailable), 30, "the new reason")
 
 
 def test_rejected_certificate_is_raised_despite_a_cache(init_cluster, tmp_path):

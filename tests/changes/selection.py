@@ -1,5 +1,7 @@
 """Chooses the tests of a changed file, for `make check` and `make mutation-test`."""
 
+import re
+from functools import cache
 from pathlib import Path
 
 # Tests outside their subject's folder, which span packages or need a browser, members or machines
@@ -15,6 +17,9 @@ _ELSEWHERE = {
     "pyetcd/playground": "tests/cluster/test_local_cluster.py",
     "pyetcd/deployment/install.sh": "tests/docs/test_installer.py",
     "pyetcd/deployment/apply/steps.sh": "tests/docs/test_installer.py",
+    "pyetcd/moved.py": "tests/releases/test_moved_modules.py",
+    "raft/moved.py": "tests/releases/test_moved_modules.py",
+    "pyetcd/ctl/key_import.py": "tests/pyetcd/ctl/v3/test_transfer.py",
     "pyetcd/ctl/apply_restore.py": "tests/pyetcd/deployment/apply/test_restorer.py",
 }
 # A module that more test files import is a tool for them, and not their subject.
@@ -69,12 +74,22 @@ def _is_generated(path: Path) -> bool:
 
 def _naming(path: Path) -> set[Path]:
     """Return the tests that import from a module, or that name a script, a page or another file."""
-    if path.suffix == ".py" and len(path.parts) > 1:
-        importers = _containing(f"from {'.'.join(path.with_suffix('').parts)} import ")
-        return importers if len(importers) <= _MOST_IMPORTERS else set()
+    if path.suffix == ".py" and len(path.parts) > 1 and path.stem.isidentifier():
+        module = path.parent if path.stem == "__init__" else path.with_suffix("")
+        package, _, name = ".".join(module.parts).rpartition(".")
+        forms = rf"from {'.'.join(module.parts)} import ", rf"from {package} import .*\b{name}\b"
+        found = map(_containing, forms)
+        return set().union(*(importers for importers in found if len(importers) <= _MOST_IMPORTERS))
     # Without a suffix, a name such as "run" is an ordinary word.
-    return _containing(path.name if path.suffix else path.as_posix())
+    return _containing(re.escape(path.name if path.suffix else path.as_posix()))
 
 
-def _containing(text: str) -> set[Path]:
-    return {test for test in Path("tests").rglob("test_*.py") if text in test.read_text("utf-8")}
+def _containing(pattern: str) -> set[Path]:
+    search = re.compile(pattern).search
+    return {test for test, text in _read_tests(Path.cwd()).items() if search(text)}
+
+
+@cache
+def _read_tests(root: Path) -> dict[Path, str]:
+    tests = (root / "tests").rglob("test_*.py")
+    return {test.relative_to(root): test.read_text("utf-8") for test in tests}

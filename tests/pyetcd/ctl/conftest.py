@@ -17,6 +17,12 @@ def api(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
+def default_api(api: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Select the commands of etcdctl 3."""
+    monkeypatch.delenv("ETCDCTL_API")
+
+
+@pytest.fixture
 def patient_completion(monkeypatch: pytest.MonkeyPatch) -> None:
     """Raise the one-second timeout of completion, which is too short for a busy machine."""
     monkeypatch.setattr("pyetcd.ctl.argument_completion._SECONDS", 30.0)

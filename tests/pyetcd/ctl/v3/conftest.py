@@ -2,6 +2,5 @@ import pytest
 
 
 @pytest.fixture(autouse=True)
-def v3(api: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Select the commands of etcdctl 3."""
-    monkeypatch.delenv("ETCDCTL_API")
+def v3(default_api: None) -> None:
+    """Select the commands of etcdctl 3 for all tests."""

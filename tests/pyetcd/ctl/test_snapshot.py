@@ -23,6 +23,8 @@ from pyetcd.server.startup.data_dir import UNFINISHED
 from pyetcd.testing import Cluster, Server
 from scripts.harness.real_etcd import ETCDUTL, needs_etcd
 
+pytestmark = pytest.mark.usefixtures("default_api")
+
 CLUSTER = "a=http://127.0.0.1:1,b=http://127.0.0.2:1"
 
 

@@ -7,6 +7,8 @@ import pytest
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
 
+pytestmark = pytest.mark.usefixtures("default_api")
+
 
 @pytest.fixture
 def command(etcd: Server, tmp_path: Path) -> list[str]:

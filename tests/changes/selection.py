@@ -76,8 +76,8 @@ def _naming(path: Path) -> set[Path]:
     """Return the tests that import from a module, or that name a script, a page or another file."""
     if path.suffix == ".py" and len(path.parts) > 1 and path.stem.isidentifier():
         module = path.parent if path.stem == "__init__" else path.with_suffix("")
-        package, _, name = ".".join(module.parts).rpartition(".")
-        forms = rf"from {'.'.join(module.parts)} import ", rf"from {package} import .*\b{name}\b"
+        package, name = r"\.".join(module.parts[:-1]), module.name
+        forms = rf"from {package}\.{name} import ", rf"from {package} import .*\b{name}\b"
         found = map(_containing, forms)
         return set().union(*(importers for importers in found if len(importers) <= _MOST_IMPORTERS))
     # Without a suffix, a name such as "run" is an ordinary word.

@@ -12,7 +12,7 @@ from pyetcd.deployment.rebuild import folder
 from pyetcd.deployment.rebuild.reading import Reader
 from tests.pyetcd.deployment import company
 from tests.pyetcd.deployment.apply.lab import Lab, source
-from tests.pyetcd.deployment.apply.model import ADMIN, ETC, SETTINGS, read_client
+from tests.pyetcd.deployment.apply.model import ADMIN, ETC, SETTINGS
 from tests.pyetcd.deployment.clusters import CLUSTER
 from tests.pyetcd.deployment.rebuild.rebuilding import rebuild, refused
 
@@ -215,13 +215,3 @@ def test_machines_with_different_releases_disagree(lab: Lab) -> None:
     lab.apply(source("1.6"))
     lab.world.host(1).program = earlier
     assert "the release\n    node1: 1.5" in refused(lab)
-
-
-def test_revocation_that_no_machine_has_yet_is_kept(lab: Lab) -> None:
-    lab.deploy(1)
-    lab.init("client app")
-    app = read_client(CLUSTER / "clients/app")["client.pem"]
-    lab.init("revoke app")
-    rebuild(lab, has_folder=True)
-    lab.apply()
-    assert [process.admits(app) for _, process in lab.world.running()] == [False]

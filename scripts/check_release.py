@@ -42,12 +42,10 @@ _MANUAL: Final = ("docs/pictures", "*.md")
 # Every installation reads this page, so it counts as code.
 _PACKAGED: Final = ("README.md",)
 _PYTEST: Final = ".venv/bin/python -m pytest --timeout=900"
-_MACHINES: Final = ("scripts/machines",)
-_CONTAINERS: Final = (*_MACHINES, "scripts/containers")
-_KUBERNETES: Final = (*_CONTAINERS, "scripts/kubernetes", "deploy/chart", "docs/*/kubernetes.md")
 _COMPARISON: Final = ("scripts/bench/client_faults",)
-# What only the steps that name it depend on
-_OPTIONAL: Final = (*_MANUAL, *_KUBERNETES, *_COMPARISON, "tests", ".ci", "scripts/laptops")
+# What only the steps that name it depend on. No test module is ever imported.
+_OPTIONAL: Final = (*_MANUAL, *_COMPARISON, "*/test_*.py", ".ci", "deploy/chart", "scripts/laptops")
+_WITHOUT_TESTS: Final = (*_OPTIONAL, "tests")
 _CLIENTS: Final = (
     'make etcd client-faults FROM_ARCHIVE=1 ETCD="$PWD/build/etcd/bin/etcd" ETCD_V2=/usr/bin/etcd'
     ' ARGS="--results $RESULTS/trials --rounds 1 {}"'
@@ -58,7 +56,7 @@ STEPS: Final = (
     Step(
         "sim",
         "make sim SECONDS=300 FIRST=${RESULTS##*-}",
-        (*_MANUAL, *_KUBERNETES, *_COMPARISON, ".ci", "*/test_*.py", "tests/mutants"),
+        (*_OPTIONAL, "tests/deploy", "tests/docs", "tests/mutants"),
     ),
     Step(
         "test-extended",
@@ -68,7 +66,7 @@ STEPS: Final = (
         f"make site && {_PYTEST} --ignore tests/deploy/test_archive.py"
         " -m 'extended and not (systemd or containers or kubernetes)'",
     ),
-    Step("faults", "make faults", _OPTIONAL),
+    Step("faults", "make faults", _WITHOUT_TESTS),
     Step(
         "test-archive",
         "make test-archive",
@@ -76,16 +74,21 @@ STEPS: Final = (
         (),
         "make test-archive",
     ),
-    Step("test-machines", "make test-machines", _OPTIONAL, _MACHINES),
-    Step("test-kubernetes", "make test-kubernetes", _OPTIONAL, _KUBERNETES),
-    Step("test-containers", "make test-containers", _OPTIONAL, _CONTAINERS),
+    Step("test-machines", "make test-machines", _OPTIONAL, ("tests/docs",), "make test-machines"),
+    Step(
+        "test-kubernetes",
+        "make test-kubernetes",
+        _OPTIONAL,
+        ("tests/deploy/kubernetes", "deploy/chart", "docs/other-setups/kubernetes.md"),
+    ),
+    Step("test-containers", "make test-containers", _OPTIONAL, ("tests/deploy/containers",)),
     Step("mutation-test", "make mutation-test", (*_MANUAL, ".ci")),
-    Step("client-faults", _CLIENTS.format("--jobs 3"), _OPTIONAL, (*_COMPARISON, ":!*.md")),
+    Step("client-faults", _CLIENTS.format("--jobs 3"), _WITHOUT_TESTS, (*_COMPARISON, ":!*.md")),
     # With TLS, three trials at a time would starve the clients on two cores.
     Step(
         "client-faults-tls",
         _CLIENTS.format("--jobs 2 --secure"),
-        _OPTIONAL,
+        _WITHOUT_TESTS,
         (*_COMPARISON, ":!*.md"),
     ),
 )

@@ -42,6 +42,7 @@ CONTINUED = {
 PREAMBLES = {
     **{f"{name}:python-client.md": LOCAL_CLUSTER for name in SINCE_1_6},
     **{f"{name}:pyetcdctl.md": SERVER for name in SINCE_1_6},
+    **{f"{name}:v2-api.md": SERVER for name in MIXED[MIXED.index("1.8.0") :]},
 }
 # Old and new output: the changes that the changelog lists for scripts, and version numbers.
 DOCUMENTED = {

@@ -3,12 +3,14 @@
 import os
 import re
 import subprocess
+from itertools import product
 from pathlib import Path
 
 import pytest
 
 from scripts.check_release import STEPS, Step, main
 from scripts.harness.releases import ROOT
+from tests.changes.pages import find_readers
 from tests.support.git import commit, git
 
 pytestmark = pytest.mark.slow
@@ -19,6 +21,9 @@ CHEAP = (
     Step("c", "printf c >>build/ran", unread=("*.md",)),
 )
 
+TESTS = ["ci", "test-extended", "test-archive"]
+RIGS = ["test-machines", "test-kubernetes", "test-containers"]
+MARKERS = ["systemd", "kubernetes", "containers"]
 RECHECKED = [
     CHEAP[1]._replace(unread=("*.md",), recheck='printf "$CHANGED_PAGES" >>build/ran; . build/b.sh')
 ]
@@ -138,11 +143,12 @@ def test_variables_of_the_caller_cannot_narrow_a_step(monkeypatch):
         ("README.md", ["ci", "test-extended"]),
         ("docs/other-setups/kubernetes.md", ["test-kubernetes"]),
         ("deploy/chart/new.yaml", ["ci", "test-extended", "test-kubernetes", "mutation-test"]),
-        ("tests/raft/test_new.py", ["ci", "test-extended", "test-archive", "mutation-test"]),
-        (
-            "tests/simulations/new.py",
-            ["ci", "sim", "test-extended", "test-archive", "mutation-test"],
-        ),
+        ("tests/raft/test_new.py", [*TESTS, "mutation-test"]),
+        ("tests/docs/test_new.py", [*TESTS, "test-machines", "mutation-test"]),
+        ("tests/deploy/containers/test_new.py", [*TESTS, "test-containers", "mutation-test"]),
+        ("tests/deploy/kubernetes/test_new.py", [*TESTS, "test-kubernetes", "mutation-test"]),
+        ("tests/deploy/containers/new.py", [*TESTS, *RIGS, "mutation-test"]),
+        ("tests/simulations/new.py", ["ci", "sim", *TESTS[1:], *RIGS, "mutation-test"]),
     ],
 )
 def test_real_steps_are_repeated_if_they_read_the_changed_file(capsys, changed, repeated):
@@ -154,11 +160,30 @@ def test_real_steps_are_repeated_if_they_read_the_changed_file(capsys, changed, 
     assert re.findall(r"Running (\S+);", capsys.readouterr().out) == repeated
 
 
-def test_real_steps_read_the_rigs_that_their_own_rigs_import():
-    for step in STEPS:
-        sources = [path.read_text() for rig in step.read for path in (ROOT / rig).rglob("*.py")]
-        imported = re.findall(r"(?m)^from scripts\.(\w+)", "".join(sources))
-        assert {f"scripts/{name}" for name in imported} & {*step.unread} <= {*step.read}
+def test_page_is_checked_again_by_the_real_steps_that_may_read_it(capsys):
+    steps = [step._replace(command="true", recheck=step.recheck and "true") for step in STEPS]
+    main([], steps)
+    commit({"docs/new.md": "1"})
+    main([], steps)
+    repeated = re.findall(r"Running (\S+) for docs/new.md;", capsys.readouterr().out)
+    assert repeated == [*TESTS, "test-machines"]
+
+
+@pytest.mark.parametrize(("name", "marker"), [*zip(RIGS, MARKERS, strict=True)])
+def test_real_steps_read_the_tests_with_their_marker(name, marker):
+    (step,) = (step for step in STEPS if step.name == name)
+    for path in (ROOT / "tests").rglob("*.py"):
+        if f"mark.{marker}" in path.read_text():
+            assert path.relative_to(ROOT).as_posix().startswith(step.read)
+
+
+@pytest.mark.extended
+def test_real_steps_without_a_recheck_name_the_pages_of_their_tests():
+    steps = [step for step in STEPS if step.name in RIGS and not step.recheck]
+    for page in (path.relative_to(ROOT).as_posix() for path in (ROOT / "docs").rglob("*.md")):
+        for step, reader in product(steps, find_readers(ROOT, page)):
+            if reader.startswith(step.read) or step.read[0].startswith(reader):
+                assert page in step.read, reader
 
 
 def test_real_steps_name_targets_that_exist():

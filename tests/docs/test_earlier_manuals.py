@@ -29,6 +29,7 @@ PAGES = (
     "v3-api.md",
     "raft-library.md",
     "testing.md",
+    "settings.md",
 )
 SINCE_1_6 = MIXED[MIXED.index("1.6.0") :]
 # The pages that run in place of one, because they all use the cluster that the first one starts
@@ -43,6 +44,7 @@ PREAMBLES = {
     **{f"{name}:python-client.md": LOCAL_CLUSTER for name in SINCE_1_6},
     **{f"{name}:pyetcdctl.md": SERVER for name in SINCE_1_6},
     **{f"{name}:v2-api.md": SERVER for name in MIXED[MIXED.index("1.8.0") :]},
+    **{f"{name}:settings.md": SERVER for name in SINCE_1_6},
 }
 # Old and new output: the changes that the changelog lists for scripts, and version numbers.
 DOCUMENTED = {
@@ -122,6 +124,9 @@ def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path
     if release == "1.5.0":
         page = on_local_cluster(page)
     code = [block.text for block in blocks(page) if block.language == "python"]
+    if name == "settings.md":
+        # This block is an excerpt of a program that needs nginx.
+        page = re.sub(r"(?s)```python\ndef apply\(.*?```\n", "", page)
     if name == "testing.md":
         # Later examples of the first release rely on the imports of earlier ones.
         imports = "".join(re.findall(r"^(?:import |from pyetcd).*\n", "".join(code), re.MULTILINE))

@@ -1,4 +1,4 @@
-"""The previous release's tests of the client and the commands pass on these sources."""
+"""The previous release's tests of the client, commands and libraries pass on these sources."""
 
 import os
 import re
@@ -19,9 +19,11 @@ ALLOWED = re.compile(
 )
 # By release, the tests that a deliberate change in the next one has outdated
 CHANGED = {
-    "1.8.0": (
-        # It enumerates the current methods, and cannot know what a new one takes.
-        "client/v3/test_blocking.py::test_method_forwards_every_argument[settings]",
+    "1.9.0": (
+        # These enumerate the current methods, and cannot know what a new one takes.
+        "pyetcd/client/v3/test_blocking.py::test_method_forwards_every_argument[run_every]",
+        "pyetcd/client/v3/test_blocking.py"
+        "::test_method_has_the_same_parameters_and_a_docstring_of_its_own[run_every]",
     ),
 }
 
@@ -31,7 +33,7 @@ def is_public(test: Path) -> bool:
     return all(map(ALLOWED.fullmatch, imported))
 
 
-@pytest.mark.parametrize("package", ["client", "ctl"])
+@pytest.mark.parametrize("package", ["pyetcd/client", "pyetcd/ctl", "pyetcd/testing", "raft"])
 def test_public_tests_of_the_previous_release_pass(package: str, tmp_path: Path) -> None:
     archive, checkout = tmp_path / "release.tar", tmp_path / "checkout"
     command = ["git", "archive", "-o", archive, RELEASES[PREVIOUS], ":!raft", ":!pyetcd"]
@@ -41,9 +43,9 @@ def test_public_tests_of_the_previous_release_pass(package: str, tmp_path: Path)
     subprocess.run(["tar", "-xf", archive], cwd=checkout, check=True)
     for name in ("raft", "pyetcd", "build"):
         (checkout / name).symlink_to(ROOT / name)
-    tests = sorted(filter(is_public, (checkout / "tests/pyetcd" / package).rglob("test_*.py")))
-    assert len(tests) > 10
-    changed = [f"--deselect=tests/pyetcd/{test}" for test in CHANGED.get(PREVIOUS, ())]
+    tests = sorted(filter(is_public, (checkout / "tests" / package).rglob("test_*.py")))
+    assert len(tests) > 5
+    changed = [f"--deselect=tests/{test}" for test in CHANGED.get(PREVIOUS, ())]
     command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "-m", "not extended", *changed]
     environment = os.environ | {"PYTHONPATH": str(checkout)}
     assert subprocess.call([*command, *tests], cwd=checkout, env=environment) == 0

@@ -1,6 +1,6 @@
 """Makes the pictures in docs/use/ui.md, from the web page of a local cluster with some keys.
 
-It needs Playwright, and Chromium as `chromium`.
+It needs Playwright, and Chromium as `chromium` or `chromium-headless-shell`.
 """
 
 import json
@@ -103,9 +103,8 @@ def main() -> None:
     with local_cluster(), sync_playwright() as playwright:
         write_keys()
         write_settings()
-        browser = playwright.chromium.launch(
-            executable_path=shutil.which("chromium"), args=["--no-sandbox"]
-        )
+        path = shutil.which("chromium") or shutil.which("chromium-headless-shell")
+        browser = playwright.chromium.launch(executable_path=path, args=["--no-sandbox"])
         for name, show, height in (
             ("keys", show_history, 860),
             ("settings", show_settings, 860),

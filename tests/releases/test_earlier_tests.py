@@ -24,13 +24,16 @@ CHANGED = {
         "pyetcd/client/v3/test_blocking.py::test_method_forwards_every_argument[run_every]",
         "pyetcd/client/v3/test_blocking.py"
         "::test_method_has_the_same_parameters_and_a_docstring_of_its_own[run_every]",
+        # It replaces an internal function, which has been renamed.
+        "raft/server/test_requests.py::test_start_waits_for_the_last_write_of_a_killed_process",
     ),
 }
 
 
 def is_public(test: Path) -> bool:
     imported = re.findall(r"(?m)^(?:from|import) ((?:pyetcd|raft)\S*)", test.read_text())
-    return all(map(ALLOWED.fullmatch, imported))
+    # The tests of the consensus core can reach its internals through their helpers.
+    return test.parent.name != "consensus" and all(map(ALLOWED.fullmatch, imported))
 
 
 @pytest.mark.parametrize("package", ["pyetcd/client", "pyetcd/ctl", "pyetcd/testing", "raft"])

@@ -62,7 +62,9 @@ def test_closed_streams_are_freed_without_the_garbage_collector(run: Run, pem: P
     """Streams live long enough to reach the oldest generation, and TLS buffers never shrink."""
 
     def buffers() -> int:
-        return sum(isinstance(instance, ssl.MemoryBIO) for instance in gc.get_objects())
+        # From Python 3.15 on, the collector tracks only their owners.
+        owned = gc.get_referents(*gc.get_objects())
+        return sum(isinstance(instance, ssl.MemoryBIO) for instance in owned)
 
     async def scenario() -> None:
         server, client = contexts(pem, trust=True)

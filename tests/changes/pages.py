@@ -148,6 +148,8 @@ def _texts_in(node: ast.AST) -> Iterator[str]:
     match node:
         case ast.Expr(ast.Constant()):
             pass  # A docstring
+        case ast.Compare(ast.Attribute(attr="suffix")):
+            pass  # It only classifies a path that is named elsewhere.
         case ast.Constant(str(text)) | ast.alias(text):
             yield text
         case ast.JoinedStr(parts):

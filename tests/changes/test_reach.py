@@ -47,14 +47,14 @@ def files_of(name: str) -> set[Path]:
 
 @cache
 def uses(path: Path) -> set[Path]:
-    tree, found = ast.parse(path.read_text("utf-8")), set()
+    tree, found, words = ast.parse(path.read_text("utf-8")), set(), set()
     is_product = path.parts[0] in ("raft", "pyetcd")
     for node in ast.walk(tree):
         match node:
             case ast.ImportFrom(module, names):
                 files = set().union(*(files_of(f"{module}.{alias.name}") for alias in names))
-                is_command = any(files_of(command) <= files for _, command in COMMANDS)
-                if not (is_product and is_command and node not in tree.body):
+                is_lazy = is_product and node.col_offset > 0
+                if not (is_lazy and any(files_of(command) <= files for _, command in COMMANDS)):
                     found |= files
             case ast.Import(names):
                 found.update(*(files_of(alias.name) for alias in names))
@@ -63,9 +63,9 @@ def uses(path: Path) -> set[Path]:
             case ast.Constant(str(text)) if name := re.search(r"[\w-]+\.py$", text):
                 found.update(file for file in modules() if file.name == name[0])
             case ast.Constant(str(text)) if not is_product:
-                words = text.split()
-                found.update(*(files_of(module) for word, module in COMMANDS if word in words))
-    return found
+                # A command starts its line, unlike a word in an expected message.
+                words.update(re.findall(r"(?:^|pyetcd |ctl |init )(?=([\w-]+))", text))
+    return found.union(*(files_of(module) for word, module in COMMANDS if word in words))
 
 
 @cache

@@ -1,6 +1,7 @@
 """Commands behave as process 1 as they do elsewhere. `make test-containers` tries all of them."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -14,7 +15,8 @@ PYTHON = [*AS_PID_1, sys.executable]
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(
-        subprocess.run([*AS_PID_1, "true"], capture_output=True, check=False).returncode != 0,
+        shutil.which("unshare") is None
+        or subprocess.run([*AS_PID_1, "true"], capture_output=True, check=False).returncode != 0,
         reason="namespaces are not permitted here",
     ),
 ]

@@ -22,5 +22,5 @@ runs:
         go-version-file: scripts/harness/go_client/go.mod
         cache: false
     - if: inputs.for-tests == 'true'
-      run: .ci/install debootstrap e2fsprogs systemd && make seaweedfs helm
+      run: .ci/install age debootstrap e2fsprogs systemd && make seaweedfs helm
       shell: bash

@@ -36,11 +36,10 @@ def wheel_options(architecture: str, python: tuple[int, int]) -> list[str]:
 
 
 def run(*command: str | Path) -> str:
-    return subprocess.run(
-        command,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        check=True,
-    ).stdout
+    try:
+        return subprocess.check_output(
+            command, stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT, text=True
+        )
+    except subprocess.CalledProcessError as error:
+        error.add_note(error.output)
+        raise

@@ -6,12 +6,13 @@ to a range for documentation. Root, `/dev/net/tun`, `ip`, `nsenter` and `setpriv
 """
 
 import ctypes
-import fcntl
 import os
 import shutil
 import struct
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -58,6 +59,18 @@ def leave_network() -> None:
     """Move this process into a network of its own, which has only loopback addresses."""
     _call("unshare", _CLONE_NEWNET)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+
+
+@contextmanager
+def private_network() -> Iterator[None]:
+    """Like `leave_network`, but only for a block, and the threads and processes that it starts."""
+    home = _own_namespace()
+    try:
+        leave_network()
+        yield
+    finally:
+        _call("setns", home, _CLONE_NEWNET)
+        os.close(home)
 
 
 def host_name(node: int) -> str:
@@ -164,6 +177,8 @@ def _call(function: str, *arguments: int) -> None:
 
 def _make_device(node: int) -> int:
     """Create a network device in the namespace of this thread, and return its other end."""
+    import fcntl  # Not at the top, because Windows lacks it.
+
     descriptor = os.open(TUN, os.O_RDWR | os.O_CLOEXEC | os.O_NONBLOCK)
     request = struct.pack("16sH22x", b"wire", _IFF_TUN | _IFF_NO_PI)
     fcntl.ioctl(descriptor, _TUNSETIFF, request)

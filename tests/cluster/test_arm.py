@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from pyetcd.client import Client
-from scripts.containers.systems import arm_python
 from scripts.harness.processes import Cluster, wait_for
+from tests.deploy.containers.systems import arm_python
 
 pytestmark = [
     pytest.mark.slow,

@@ -1,4 +1,4 @@
-"""Builds the images and programs that the cases need. Functions raise CalledProcessError."""
+"""Builds the images and programs that the tests need. Functions raise CalledProcessError."""
 
 import shutil
 import tempfile
@@ -7,15 +7,14 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from scripts.containers.docker import BITNAMI_IMAGE, ETCD_IMAGE, IMAGE, OLD_IMAGE, docker
-from scripts.containers.engine import HOST_NETWORK, private_engine
-from scripts.containers.systems import BASE, CACHE, build_tools
 from scripts.harness.building import run, stage
 from scripts.harness.releases import ROOT
+from tests.deploy.containers.docker import BITNAMI_IMAGE, ETCD_IMAGE, IMAGE, OLD_IMAGE, docker
+from tests.deploy.containers.engine import HOST_NETWORK, private_engine
+from tests.deploy.containers.systems import BASE, CACHE, build_tools
 
 BASE_IMAGE: Final = "debian:trixie-slim"
-GO_PROGRAM: Final = CACHE / "go" / "main"
-NODE_PROGRAM: Final = CACHE / "node" / "main.mjs"
+ETCD_PROGRAMS: Final = ROOT / "build" / "etcd" / "bin"
 
 # The last release whose image had another layout
 _OLD_COMMIT: Final = "ad28bd73"
@@ -46,25 +45,27 @@ def build_images(*, is_compiled: bool) -> None:
     build_commit(OLD_IMAGE, _OLD_COMMIT, is_compiled=False)
     for name, lines in _STAND_INS.items():
         text = f'FROM {BASE_IMAGE}\nCOPY etcd etcdctl /usr/local/bin/\n{lines}\nCMD ["etcd"]'
-        build_image(name, text, (ROOT / "build" / "etcd" / "bin").resolve())
+        build_image(name, text, ETCD_PROGRAMS.resolve())
 
 
-def build_go_program() -> None:
+def build_go_program() -> Path:
     def build() -> None:
-        directory = shutil.copytree(_PROGRAMS / "go", GO_PROGRAM.parent, dirs_exist_ok=True)
         (directory / "go.mod").write_text("module program\n")
         run("go", "-C", directory, "get", _GO_MODULE)
-        run("go", "-C", directory, "build", "-mod=mod", "-buildvcs=false", "-o", GO_PROGRAM)
+        run("go", "-C", directory, "build", "-mod=mod", "-buildvcs=false", "-o", "main")
 
-    stage(GO_PROGRAM.parent, _GO_MODULE + (_PROGRAMS / "go" / "main.go").read_text(), build)
+    directory = shutil.copytree(_PROGRAMS / "go", CACHE / "go", dirs_exist_ok=True)
+    stage(directory, _GO_MODULE + (directory / "main.go").read_text(), build)
+    return directory / "main"
 
 
-def build_node_program() -> None:
+def build_node_program() -> Path:
     def install() -> None:
         run("npm", "install", f"--prefix={directory}", "--ignore-scripts", _NODE_MODULE)
 
-    directory = shutil.copytree(_PROGRAMS / "node", NODE_PROGRAM.parent, dirs_exist_ok=True)
+    directory = shutil.copytree(_PROGRAMS / "node", CACHE / "node", dirs_exist_ok=True)
     stage(directory, _NODE_MODULE, install)
+    return directory / "main.mjs"
 
 
 def build_commit(name: str, commit: str, *, is_compiled: bool) -> None:
@@ -77,7 +78,6 @@ def build_commit(name: str, commit: str, *, is_compiled: bool) -> None:
 
 
 def build_image(name: str, text: str, context: Path) -> None:
-    print(f"building the image {name}", flush=True)
     CACHE.mkdir(parents=True, exist_ok=True)
     (file := CACHE / "Containerfile").write_text(text)
     run("docker", "build", "--network=host", f"--file={file}", f"--tag={name}", context)

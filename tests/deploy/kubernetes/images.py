@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from scripts.containers.images import build_commit, build_image, private_builder
-from scripts.containers.systems import CACHE, TOOLS, build_tools
 from scripts.harness.building import run, stage
 from scripts.harness.releases import RELEASES, ROOT
+from tests.deploy.containers.images import build_commit, build_image, private_builder
+from tests.deploy.containers.systems import CACHE, TOOLS, build_tools
 
 ARCHIVE: Final = CACHE / "kubernetes-images.tar"
 # The name in the manual

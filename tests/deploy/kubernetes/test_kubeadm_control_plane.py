@@ -1,23 +1,25 @@
-"""Tests a kubeadm control plane on pyetcd, and the Helm chart. See tests/faults.md."""
+"""pyetcd as the store of a control plane that kubeadm sets up; see tests/faults.md."""
 
-import argparse
 import json
-import multiprocessing
-import os
-import shutil
-import sys
-import tempfile
 import time
 from contextlib import ExitStack, closing
-from pathlib import Path
 from typing import Any, Final
 
+import pytest
+
 from scripts.harness.real_etcd import ETCDCTL as REAL_ETCDCTL
-from scripts.kubernetes import chart, kubeadm
-from scripts.kubernetes.api import Api
-from scripts.kubernetes.host import Host
-from scripts.kubernetes.workload import CONFIG_MAPS, PODS, Workload
-from scripts.soak.namespaces import CLIENTS, Network, why_not
+from scripts.soak.namespaces import CLIENTS, Network, private_network, why_not
+from tests.deploy.kubernetes import kubeadm
+from tests.deploy.kubernetes.api import Api
+from tests.deploy.kubernetes.host import Host, missing_programs
+from tests.deploy.kubernetes.workload import CONFIG_MAPS, PODS, Workload
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.extended,
+    pytest.mark.kubernetes,
+    pytest.mark.timeout(3600),
+]
 
 NODES: Final = (11, 12, 13)
 DOWN_SECONDS: Final = 5
@@ -27,43 +29,19 @@ ETCDCTL: Final = (
 )
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parts = ["kubeadm", "chart"]
-    choices = [*parts, *chart.SCENARIOS]
-    parser.add_argument("--only", nargs="+", choices=choices, default=parts, help="what to run")
-    only = parser.parse_args().only
-    if reason := why_not():
-        print(f"kubernetes: {reason}", file=sys.stderr)
-        return 2
-    if "kubeadm" in only:
-        # In another process, because it leaves the host's network, which the images' builds need.
-        (child := multiprocessing.get_context("fork").Process(target=run_control_planes)).start()
-        child.join()
-        if child.exitcode:
-            return 1
-    if names := [name for name in chart.SCENARIOS if name in only or "chart" in only]:
-        scenarios = [sys.executable, "-m", "scripts.kubernetes.chart", *names]
-        os.execv(sys.executable, [sys.executable, "-m", "scripts.kubernetes.node", *scenarios])
-    return 0
+@pytest.fixture
+def hosts(tmp_path):
+    if reason := why_not() or missing_programs("kubeadm"):
+        pytest.skip(reason)
+    with (
+        private_network(),
+        closing(Network([CLIENTS, *NODES])) as network,
+        ExitStack() as stack,
+    ):
+        yield [stack.enter_context(closing(Host(name, tmp_path, network))) for name in NODES]
 
 
-def run_control_planes() -> None:
-    directory = Path(tempfile.mkdtemp(prefix="kubernetes-"))
-    say(f"the hosts' files and logs are in {directory}, and stay there if a check fails")
-    with closing(Network([CLIENTS, *NODES])) as network:
-        for scenario in (survive_kills, migrate_from_etcd):
-            with ExitStack() as stack:
-                place = directory / scenario.__name__
-                scenario(
-                    [stack.enter_context(closing(Host(name, place, network))) for name in NODES]
-                )
-    shutil.rmtree(directory)
-    say("kubeadm passed")
-
-
-def survive_kills(hosts: list[Host]) -> None:
-    say("kubeadm init and join, on pyetcd")
+def test_kubeadm_cluster_survives_killed_members(hosts):
     apis = kubeadm.set_up(hosts, with_pyetcd=True)
     with Workload(apis) as workload:
         workload.wait_rolled_out("app:0")
@@ -72,13 +50,11 @@ def survive_kills(hosts: list[Host]) -> None:
     verify(hosts, apis, workload.acknowledged)
 
 
-def migrate_from_etcd(hosts: list[Host]) -> None:
-    say("kubeadm init and join, on etcd")
+def test_kubeadm_cluster_migrates_from_etcd(hosts):
     apis = kubeadm.set_up(hosts, with_pyetcd=False)
     with Workload(apis) as workload:
         workload.wait_rolled_out("app:0")
         before = apis[0].versions(PODS)
-        say("migrating to pyetcd")
         kubeadm.migrate(hosts)
         assert apis[0].versions(PODS) == before, "the migration has changed pods"
         workload.begin_rollout("app:1")
@@ -87,7 +63,6 @@ def migrate_from_etcd(hosts: list[Host]) -> None:
 
 
 def kill_during_rollout(hosts: list[Host], workload: Workload, image: str) -> None:
-    say(f"killing the member on {', '.join(other.name for other in hosts)} during a rolling update")
     workload.begin_rollout(image)
     time.sleep(1)
     for host in hosts:
@@ -125,12 +100,3 @@ def verify(hosts: list[Host], apis: list[Api], acknowledged: list[str]) -> None:
     revision = status(hosts[0])["header"]["revision"]
     contents = {host.run(f"{ETCDCTL} get / --prefix --rev={revision} --hex") for host in hosts}
     assert len(contents) == 1, f"the members differ at revision {revision}"
-    say(f"all {len(acknowledged)} acknowledged writes are there, and the members agree")
-
-
-def say(text: str) -> None:
-    print(time.strftime("%H:%M:%S"), text, flush=True)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

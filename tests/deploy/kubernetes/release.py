@@ -16,10 +16,10 @@ from typing import Any, Final
 import yaml
 
 from scripts.harness.page import blocks, manual_page
-from scripts.kubernetes import node
-from scripts.kubernetes.api import wait_for
-from scripts.kubernetes.host import ROOT
-from scripts.kubernetes.writer import PREFIX, Writer
+from scripts.harness.releases import ROOT
+from tests.deploy.kubernetes import node
+from tests.deploy.kubernetes.api import wait_for
+from tests.deploy.kubernetes.writer import PREFIX, Writer
 
 _MEMBERS: Final = "-l app.kubernetes.io/component=member"
 _COMMAND_SECONDS: Final = 1200
@@ -146,8 +146,7 @@ class Release:
         began = time.time()
         yield
         pause = self.writer.longest_pause(began)
-        print(f"  the longest pause between writes was {pause:.1f} s", flush=True)
-        assert pause < _OUTAGE_SECONDS, "writes have stopped"
+        assert pause < _OUTAGE_SECONDS, f"writes have stopped for {pause:.1f} s"
 
     def break_volumes(self, *numbers: int) -> None:
         """Keep members down, by restarting their pods with volumes that cannot be mounted."""

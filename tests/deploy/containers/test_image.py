@@ -1,14 +1,19 @@
-"""What users do with the image and the Compose file."""
+"""What users do with the image of the last commit and the Compose file; see tests/faults.md."""
 
 import json
 import os
 import shlex
+import shutil
 import subprocess
-from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
-from scripts.containers.docker import (
+import pytest
+
+from scripts.soak.namespaces import private_network
+from tests.deploy.containers import confinement, engine, images
+from tests.deploy.containers.docker import (
     BITNAMI_IMAGE,
     ETCD_IMAGE,
     IMAGE,
@@ -20,7 +25,13 @@ from scripts.containers.docker import (
     state_of,
     wait_for_log,
 )
-from scripts.containers.images import GO_PROGRAM, NODE_PROGRAM
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.extended,
+    pytest.mark.containers,
+    pytest.mark.timeout(3600),
+]
 
 _TAKE_OVER: Final = "-e ETCD_TAKE_OVER_DATA_DIR=true"
 _BITNAMI: Final = f"--user=1001 {_TAKE_OVER} -e ETCD_DATA_DIR=/bitnami/etcd/data {IMAGE}"
@@ -50,6 +61,39 @@ _LONG_COMMANDS: Final = {
 }
 
 
+@pytest.fixture(scope="module")
+def engine_is_private():
+    """Build the images, on the running engine if there is one. COMPILED=0 saves minutes."""
+    is_private = not engine.is_running()
+    if is_private and (reason := confinement.why_not()):
+        pytest.skip(f"no Docker Engine is running, and a private one {reason}")
+    if not (images.ETCD_PROGRAMS / "etcd").exists():
+        pytest.skip("needs etcd 3.7: run `make etcd`")
+    with images.private_builder() if is_private else nullcontext():
+        images.build_images(is_compiled=os.environ.get("COMPILED") != "0")
+    return is_private
+
+
+@pytest.fixture
+def resources(engine_is_private):
+    with Resources() as stack:
+        if engine_is_private:
+            stack.enter_context(private_network())
+            stack.enter_context(engine.private_engine(engine.OWN_NETWORK))
+        yield stack
+
+
+# Their scope puts these two before `resources`, which cannot download anything.
+@pytest.fixture(scope="module")
+def go_program():
+    return images.build_go_program()
+
+
+@pytest.fixture(scope="module")
+def node_program():
+    return images.build_node_program()
+
+
 def _write(resources: Resources, arguments: str) -> None:
     member = resources.start(arguments)
     docker(f"exec {member} {_CTL} put key value")
@@ -64,7 +108,7 @@ def _read(resources: Resources, arguments: str) -> None:
     assert state_of(member, "ExitCode") == "0"
 
 
-def new_volumes(resources: Resources) -> None:
+def test_new_volumes_keep_the_data(resources):
     assert docker(f"run --rm {IMAGE} id -u") == "999"
     paths = "/var/lib/etcd", "/var/etcd", "/etcd", "/data"
     for path, arguments in (
@@ -79,14 +123,14 @@ def new_volumes(resources: Resources) -> None:
         _read(resources, f"{volume} {arguments}")
 
 
-def old_volumes(resources: Resources) -> None:
+def test_old_volumes_remain_usable(resources):
     for options, flags in ((":/var/lib/pyetcd", ""), (":/data --user=0", "--data-dir=data")):
         volume = f"-v {resources.volume()}{options}"
         _write(resources, f"{volume} {OLD_IMAGE} {flags}")
         _read(resources, f"{volume} {IMAGE} {flags}")
 
 
-def takeovers(resources: Resources) -> None:
+def test_takeovers_convert_only_the_right_directory(resources):
     as_root = f"--user=0 {_TAKE_OVER} {IMAGE}"
     for path, before, after, found in (
         ("/var/lib/etcd", "etcd --data-dir=data.etcd", "", "/var/lib/etcd/data.etcd"),
@@ -102,7 +146,7 @@ def takeovers(resources: Resources) -> None:
             _read(resources, f"{volume} {after or as_root} {before}")
 
 
-def first_process(resources: Resources) -> None:
+def test_first_process_exits_like_any_other(resources):
     member = resources.start(IMAGE)
     docker(f"exec {member} {_CTL} put key value")
     docker(f"exec -e ETCDCTL_API=2 {member} etcdctl set /key value")
@@ -121,7 +165,7 @@ def first_process(resources: Resources) -> None:
         assert statuses[0] == statuses[1] != "137", f"{command}: {statuses}"
 
 
-def compose_file(resources: Resources) -> None:
+def test_compose_cluster_survives_kills_new_addresses_and_a_lost_volume(resources):
     project, compose = resources.compose()
 
     def require_everywhere(value: str) -> None:
@@ -143,7 +187,7 @@ def compose_file(resources: Resources) -> None:
     require_everywhere("2")
 
 
-def memory_limit(resources: Resources) -> None:
+def test_memory_limit_does_not_kill_a_full_member(resources):
     member = resources.start(f"--memory=256m --memory-swap=256m {IMAGE}")
     program = shlex.quote(Path(__file__).with_name("fill.py").read_text())
     output = docker(
@@ -163,19 +207,17 @@ def memory_limit(resources: Resources) -> None:
     docker(f"exec {member} {_CTL} get 0/0 --keys-only")
 
 
+@pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
+def test_testcontainers_go_starts_the_image(go_program, resources):
+    _testcontainers(go_program)
+
+
+@pytest.mark.skipif(not shutil.which("npm"), reason="needs Node.js")
+def test_testcontainers_node_starts_the_image(node_program, resources):
+    _testcontainers("node", node_program)
+
+
 def _testcontainers(*command: str | Path) -> None:
     # The reaper is an image that would have to be pulled.
     variables = {"TESTCONTAINERS_RYUK_DISABLED": "true"}
     subprocess.run([*command, IMAGE], env=os.environ | variables, timeout=3 * SECONDS, check=True)
-
-
-CASES: Final[dict[str, Callable[[Resources], None]]] = {
-    "new-volumes": new_volumes,
-    "old-volumes": old_volumes,
-    "takeovers": takeovers,
-    "first-process": first_process,
-    "compose": compose_file,
-    "memory-limit": memory_limit,
-    "testcontainers-go": lambda _: _testcontainers(GO_PROGRAM),
-    "testcontainers-node": lambda _: _testcontainers("node", NODE_PROGRAM),
-}

@@ -12,4 +12,4 @@ if __name__ == "__main__":
                 for _ in range(2):
                     client.txn([], [Put(f"{batch}/{key}", os.urandom(2000)) for key in range(100)])
         except Refused as error:
-            print(error)
+            print(error)  # noqa: T201

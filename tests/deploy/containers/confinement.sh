@@ -1,6 +1,7 @@
 # shellcheck shell=sh
-# Runs a command in the system $1, with the directory $2 at /state and the cgroup controllers $3.
-# $4 says whether the network is the host's. confinement.py has created the other namespaces.
+# Runs a command in the system $1, with the directory $2 at /state. $3 has the controllers for
+# version 1 of cgroups, and is empty for version 2. $4 says whether the network is the host's.
+# confinement.py has created the other namespaces.
 system=$1 state=$2 controllers=$3 network=$4
 shift 4
 mount --bind "$system" "$system"
@@ -13,6 +14,12 @@ mkdir -p dev/pts dev/shm state host
 mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
 ln -s pts/ptmx /proc/self/fd dev
 for name in $controllers; do mkdir "sys/fs/cgroup/$name"; mount -t cgroup -o "$name" cgroup "sys/fs/cgroup/$name"; done
+if [ -z "$controllers" ]; then
+    mount -t cgroup2 cgroup2 sys/fs/cgroup
+    mkdir sys/fs/cgroup/init
+    echo 0 > sys/fs/cgroup/init/cgroup.procs
+    sed 's/[^ ]*/+&/g' sys/fs/cgroup/cgroup.controllers > sys/fs/cgroup/cgroup.subtree_control
+fi
 # The command may change no kernel setting, except those of a network of its own.
 mount --bind proc/sys proc/sys
 if [ "$network" = host ]; then

@@ -9,26 +9,27 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from scripts.containers.systems import TOOLS
 from scripts.harness.processes import wait_for
+from tests.deploy.containers.systems import TOOLS
 
 _CONTROLLERS: Final = ("memory", "devices", "freezer", "pids", "cpuset", "cpu", "cpuacct", "blkio")
-_UNSHARE: Final = (
-    "unshare",
-    "--cgroup",
-    "--mount",
-    "--uts",
-    "--ipc",
-    "--pid",
-    "--fork",
-    "--kill-child",
-)
+_CGROUPS: Final = Path("/sys/fs/cgroup")
+# With version 2 of cgroups, this file lists the controllers that a new group gets.
+_ENABLED: Final = _CGROUPS / "cgroup.subtree_control"
+_UNSHARE: Final = ("unshare", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child")
+# After the fork, because version 2 delegates controllers only from a group without processes.
+_JOIN: Final = 'for path in $0; do echo 0 >"$path/cgroup.procs"; done; exec unshare --cgroup "$@"'
 
 
-def can_start() -> bool:
+def why_not() -> str:
+    """Return what this machine lacks for `confined`, or "" if nothing."""
     if sys.platform != "linux" or os.geteuid() != 0 or shutil.which("debootstrap") is None:
-        return False
-    return _own_cgroups().keys() >= set(_CONTROLLERS)
+        return "needs Linux, root and debootstrap"
+    if _ENABLED.exists():
+        missing = {"cpu", "memory", "pids"} - set(_ENABLED.read_text().split())
+    else:
+        missing = set(_CONTROLLERS) - _own_cgroups().keys()
+    return f"needs these controllers in {_CGROUPS}: {' '.join(sorted(missing))}" if missing else ""
 
 
 @contextmanager
@@ -40,21 +41,18 @@ def confined(
     The directory `state` appears there as /state, and gets the output in the file `log`.
     `has_own_network` says that the caller runs in a network namespace that the command may change.
     """
+    controllers = () if _ENABLED.exists() else _CONTROLLERS
     with ExitStack() as stack, (state / "log").open("w") as log:
-        groups = [stack.enter_context(_child_of(_own_cgroups()[name])) for name in _CONTROLLERS]
-
-        def join() -> None:
-            for group in groups:
-                (group / "cgroup.procs").write_text("0")
-
-        script = Path(__file__).with_suffix(".sh")
-        arguments = TOOLS, state, " ".join(_CONTROLLERS), "own" if has_own_network else "host"
+        parents = [_own_cgroups()[name] for name in controllers] or [_CGROUPS]
+        groups = " ".join(str(stack.enter_context(_child_of(parent))) for parent in parents)
+        script = "sh", "-e", Path(__file__).with_suffix(".sh")
+        arguments = TOOLS, state, " ".join(controllers), "own" if has_own_network else "host"
+        enter = "setpriv", "--pdeathsig=KILL", *_UNSHARE, "sh", "-ec", _JOIN, groups
         process = subprocess.Popen(
-            ["setpriv", "--pdeathsig=KILL", *_UNSHARE, "sh", "-e", script, *arguments, *command],
+            [*enter, *script, *arguments, *command],
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,
-            preexec_fn=join,
         )
         stack.enter_context(process)
         stack.callback(process.kill)
@@ -63,7 +61,7 @@ def confined(
 
 def _own_cgroups() -> dict[str, Path]:
     rows = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
-    return {name: Path(f"/sys/fs/cgroup/{name}{path}") for _, name, path in rows}
+    return {name: Path(f"{_CGROUPS}/{name}{path}") for _, name, path in rows}
 
 
 @contextmanager

@@ -7,9 +7,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from scripts.containers.confinement import confined
-from scripts.containers.systems import CACHE, TOOLS
+import pytest
+
 from scripts.harness.processes import wait_for
+from tests.deploy.containers.confinement import confined
+from tests.deploy.containers.systems import CACHE, TOOLS
 
 _STATE: Final = CACHE / "engine"
 # For a build, which needs the host's network and must not change it
@@ -33,7 +35,15 @@ def private_engine(options: tuple[str, ...]) -> Iterator[None]:
     """Run the engine, and make the `docker` command of this process and its children use it."""
     _install_client()
     command = "dockerd", "--data-root=/state/data", "--host=unix:///state/socket", *options
-    with confined(command, _STATE, has_own_network=options == OWN_NETWORK) as engine:
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        confined(command, _STATE, has_own_network=options == OWN_NETWORK) as engine,
+    ):
+        patch.setenv("PATH", str(_STATE / "bin"), prepend=os.pathsep)
+        patch.setenv("DOCKER_CONFIG", str(_STATE))
+        patch.setenv("DOCKER_HOST", f"unix://{_STATE}/socket")
+        patch.setenv("DOCKER_BUILDKIT", "0")
+        patch.setenv("TESTCONTAINERS_HOST_OVERRIDE", "127.0.0.1")
         wait_for(lambda: engine.poll() is not None or is_running(), 120, "the engine")
         assert engine.returncode is None, f"the engine has exited; see {_STATE}/log"
         yield
@@ -47,8 +57,3 @@ def _install_client() -> None:
         link.parent.mkdir(parents=True, exist_ok=True)
         link.unlink(missing_ok=True)
         link.symlink_to(TOOLS / program)
-    os.environ["PATH"] = f"{_STATE / 'bin'}:{os.environ['PATH']}"
-    os.environ["TESTCONTAINERS_HOST_OVERRIDE"] = "127.0.0.1"
-    os.environ.update(
-        DOCKER_CONFIG=str(_STATE), DOCKER_HOST=f"unix://{_STATE}/socket", DOCKER_BUILDKIT="0"
-    )

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import threading
@@ -12,9 +13,9 @@ from typing import Any, Final
 import yaml
 
 from scripts.harness.real_etcd import ETCD
+from scripts.harness.releases import ROOT
 from scripts.soak.namespaces import Network, address
 
-ROOT: Final = Path(__file__).resolve().parents[2]
 BINARIES: Final = [str(ROOT / "build" / name / "bin") for name in ("kubernetes", "helm")]
 CONTAINERFILE: Final = (ROOT / "Containerfile").read_text()
 IMAGE_USER: Final[str] = re.findall(r"^USER (\d+)", CONTAINERFILE, re.MULTILINE)[0]
@@ -29,6 +30,12 @@ mkdir -p etc/kubernetes/manifests etc-work var-lib
 mount -t overlay overlay -o lowerdir=/etc,upperdir=etc,workdir=etc-work /etc
 mount --bind var-lib /var/lib
 """
+
+
+def missing_programs(*names: str) -> str:
+    """Return a reason to skip a test that needs these programs, or "" if they are installed."""
+    missing = [name for name in names if not shutil.which(name, path=os.pathsep.join(BINARIES))]
+    return f"needs {' and '.join(missing)}: run `make test-kubernetes`" if missing else ""
 
 
 class Host:

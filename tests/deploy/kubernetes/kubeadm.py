@@ -5,8 +5,8 @@ import shutil
 from typing import Final
 
 from scripts.harness.page import blocks, manual_page
-from scripts.kubernetes.api import Api, wait_for
-from scripts.kubernetes.host import Host
+from tests.deploy.kubernetes.api import Api, wait_for
+from tests.deploy.kubernetes.host import Host
 
 _BLOCKS: Final = blocks(manual_page("kubernetes.md").partition("kubeadm\n")[2])
 PATCH, STOP_API_SERVER, SAVE_SNAPSHOT, REPLACE_MEMBER = (block.text for block in _BLOCKS)

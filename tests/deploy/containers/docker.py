@@ -51,7 +51,7 @@ def wait_for_log(container: str, text: str) -> None:
 
 
 class Resources(ExitStack):
-    """What one case has created."""
+    """What one test has created."""
 
     def volume(self) -> str:
         name = docker(f"volume create {_new_name()}")

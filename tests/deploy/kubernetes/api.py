@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 import yaml
 
 from scripts.harness.processes import NO_ANSWER, request
-from scripts.kubernetes.host import Host
+from tests.deploy.kubernetes.host import Host
 
 # Enough for the controllers to elect new leaders, on a busy machine.
 PATIENCE_SECONDS: Final = 240.0

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Runs a Kubernetes cluster with one node, confined by scripts/containers/confinement.sh.
+# Runs a Kubernetes cluster with one node, confined by tests/deploy/containers/confinement.sh.
 # node.py has put the programs, the images and the files of this directory into /state.
 cd /state || exit
 export PATH="/state/bin:$PATH" KUBECONFIG=/state/super-admin.conf

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any, Final, Self
 
-from scripts.kubernetes.api import Api, wait_for
+from tests.deploy.kubernetes.api import Api, wait_for
 
 NODE_COUNT: Final = 10
 REPLICAS: Final = 50

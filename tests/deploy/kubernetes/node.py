@@ -1,6 +1,8 @@
-"""Runs a real Kubernetes node in private namespaces, for one command or until it is interrupted."""
+"""A real Kubernetes node in private namespaces.
 
-import argparse
+As a program, it runs its arguments as a command on the node, or else waits to be interrupted.
+"""
+
 import json
 import os
 import shlex
@@ -8,21 +10,26 @@ import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from scripts.containers import confinement
-from scripts.containers.systems import CACHE
 from scripts.harness.processes import wait_for
 from scripts.harness.real_etcd import ETCD
-from scripts.kubernetes import images
-from scripts.kubernetes.host import BINARIES, PATH
+from scripts.soak.namespaces import private_network
+from tests.deploy.containers import confinement
+from tests.deploy.containers.systems import CACHE
+from tests.deploy.kubernetes import images
+from tests.deploy.kubernetes.host import BINARIES, PATH, missing_programs
 
 ADDRESS: Final = "10.200.0.1"
 # The logs, the volumes and everything else of the node. It is emptied at the next start.
 STATE: Final = CACHE / "node-state"
 KUBECONFIG: Final = STATE / "super-admin.conf"
 VOLUMES: Final = STATE / "volumes"
+# For programs that use the node
+VARIABLES: Final = {"PATH": PATH, "KUBECONFIG": str(KUBECONFIG), "NO_PROXY": "*", "no_proxy": "*"}
 
 _ENTER: Final = STATE / "enter"
 _VOLUME_COUNT: Final = 150
@@ -33,36 +40,38 @@ It has the images {images.IMAGE} and {images.OLD_IMAGE}.
 Install the chart with: --set oneMemberPerNode=false,resources.requests.cpu=10m"""
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m scripts.kubernetes.node", description=__doc__)
-    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
-    parser.add_argument("command", nargs=argparse.REMAINDER, help="a program that uses the node")
-    flags = parser.parse_args()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    if not flags.inside:
-        if not confinement.can_start():
-            parser.error("run this as root, with debootstrap and version 1 of cgroups")
-        if _ENTER.exists():
-            parser.error(f"a node is already running; if it was killed, delete {_ENTER}")
-        images.build()
-        again = [sys.executable, "-m", "scripts.kubernetes.node", "--inside", *flags.command]
-        os.execvp("unshare", ["unshare", "--net", *again])
+def why_not() -> str:
+    """Return why no node can start, or "" if one can."""
+    if _ENTER.exists():
+        return f"a node is already running; if it was killed, delete {_ENTER}"
+    return confinement.why_not() or missing_programs("kubelet", "helm")
+
+
+@contextmanager
+def running() -> Iterator[subprocess.Popen[bytes]]:
+    """Run the node, and move this thread into its network."""
+    images.build()
+    start = "sh", "-e", "/state/start.sh"
     try:
         _prepare()
-        return _run(flags.command)
+        with private_network(), confinement.confined(start, STATE, has_own_network=True) as node:
+            ready = STATE / "ready"
+            wait_for(lambda: node.poll() is not None or ready.exists(), _START_SECONDS, "the node")
+            assert node.returncode is None, f"the node has exited; see {STATE}/log"
+            yield node
     finally:
         _ENTER.unlink(missing_ok=True)
 
 
-def _run(command: list[str]) -> int:
-    print(f"starting the node, whose logs are in {STATE}", flush=True)
-    with confinement.confined(["sh", "-e", "/state/start.sh"], STATE, has_own_network=True) as node:
-        ready = STATE / "ready"
-        wait_for(lambda: node.poll() is not None or ready.exists(), _START_SECONDS, "the node")
-        assert node.returncode is None, f"the node has exited; see {STATE}/log"
+def main(command: list[str]) -> int | str:
+    if reason := why_not():
+        return f"cannot start a Kubernetes node: {reason}"
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    print(f"starting the node, whose logs are in {STATE}", flush=True)  # noqa: T201
+    with running() as node:
         if command:
             return subprocess.call([_ENTER, *command])
-        print(_USAGE, flush=True)
+        print(_USAGE, flush=True)  # noqa: T201
         return node.wait()
 
 
@@ -75,7 +84,7 @@ def _prepare() -> None:
     volumes = [_create_volume(f"volume-{number}") for number in range(_VOLUME_COUNT)]
     objects = {"apiVersion": "v1", "kind": "List", "items": volumes}
     (STATE / "volumes.json").write_text(json.dumps(objects))
-    variables = shlex.join([f"PATH={PATH}", f"KUBECONFIG={KUBECONFIG}", "NO_PROXY=*", "no_proxy=*"])
+    variables = shlex.join(f"{name}={value}" for name, value in VARIABLES.items())
     _ENTER.write_text(f'#!/bin/sh\nexec nsenter -t {os.getpid()} --net env {variables} "$@"\n')
     _ENTER.chmod(0o700)
 
@@ -96,8 +105,6 @@ def _create_volume(name: str) -> dict[str, Any]:
 
 if __name__ == "__main__":
     try:
-        sys.exit(main())
+        sys.exit(main(sys.argv[1:]))
     except KeyboardInterrupt:
         sys.exit(130)
-    except subprocess.CalledProcessError as error:
-        sys.exit(f"{error.stdout}\nkubernetes: {error}")

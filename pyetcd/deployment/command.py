@@ -285,8 +285,9 @@ def _first_step(cluster: ClusterFolder) -> Iterator[str]:
             yield _start(cluster, machine)
         yield f"\nThen check the cluster:\n\n  {_ctl(cluster)} health --wait"
     else:
-        yield "\nNext, install the members over SSH. CLONE is a clone of pyetcd's repository:\n"
-        yield f"  {_apply(cluster)} --source CLONE"
+        yield "\nNext, install the members over SSH. ARCHIVE is the file that `make archive`"
+        yield "builds in a clone of pyetcd's repository:\n"
+        yield f"  {_apply(cluster)} --source ARCHIVE"
 
 
 def _add(cluster: ClusterFolder, machine: Machine, by_hand: bool) -> Iterator[str]:

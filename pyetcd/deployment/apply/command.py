@@ -47,8 +47,8 @@ Each command shows its plan, and asks before it changes anything. It logs in to
 the machines with your own ssh, as root or as a user who needs no password for
 sudo. You can interrupt it at any time, and run it again.
 
-  --source PATH     the program to install from now on: a clone of pyetcd, its
-                    Linux or source archive, its wheel or a directory of wheels
+  --source PATH     the program to install from now on: pyetcd's Linux archive,
+                    or its clone, source archive, wheel or a directory of wheels
   --dir DIRECTORY   the directory that pyetcd init wrote (default: {DEFAULT_DIR})
   --dry-run         only show the plan
   --yes             do not ask
@@ -61,7 +61,7 @@ sudo. You can interrupt it at any time, and run it again.
   --from FILE       the full backup to start from, if the restore asks for one
   --bump-revision N how many revisions a restore skips (default: a billion)
 
-Example: pyetcd apply --source ."""
+Example: pyetcd apply --source dist/pyetcd-*.tar.gz"""
 
 
 def main(arguments: Sequence[str]) -> int:

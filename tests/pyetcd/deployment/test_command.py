@@ -335,7 +335,7 @@ def test_output_says_what_remains_to_be_done(command: str, advice: str) -> None:
 @pytest.mark.parametrize(
     ("members", "commands"),
     [
-        ("a=10.0.0.1", ["pyetcd apply --source CLONE"]),
+        ("a=10.0.0.1", ["pyetcd apply --source ARCHIVE"]),
         (
             "a=127.0.0.1 b=::1",
             [

@@ -80,7 +80,7 @@ Parts of the four commands
   test-pure          the tests without the C extensions of the dependencies
   test-conda         the tests on the compiled modules, with the newest Python and dependencies
   test-imitated-mac  the quick tests with the limits of macOS, as root
-  test-extended      what CI leaves out
+  test-extended      what CI leaves out; test-extended-suite runs only its tests with that marker
 
 Simulations and faults (tests/faults.md)
   sim                run all simulators for five minutes; SEED=8812 replays one run of raft
@@ -93,6 +93,7 @@ Simulations and faults (tests/faults.md)
   test-kubernetes    run a Kubernetes control plane and the Helm chart, as root
   kubernetes-node    start a private Kubernetes node to try the chart by hand, as root
   test-machines      run every task of pyetcd apply on containers with systemd, as root
+  test-stand-ins     run the same tasks with stand-ins for SSH and systemd, as root
   test-containers    run the image and the Compose file on Docker Engine
   test-archive       build the Linux archive, and test it, also in a root without Python, as root
   test-wine          run a cluster, the fixtures and the lab on Windows' Python, under Wine
@@ -133,7 +134,7 @@ Builds and tools
   clean              delete all environments and caches
 endef
 
-.PHONY: help setup check lint fix test test-slow test-extended check-release
+.PHONY: help setup check lint fix test test-slow test-extended test-extended-suite test-stand-ins check-release
 .PHONY: test-imitated-mac test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: archive test-archive lint-workflows release-archive release-wheels release-image check-tag check-approval publish
 .PHONY: sim-coordination sim-links test-kubernetes kubernetes-node test-machines test-containers test-wine etcd helm python-etcd3 client-faults drivers
@@ -180,7 +181,15 @@ test-extended: $(TOOLS) $(NEWEST_ETCD) $(SEAWEEDFS) site test-wheel test-pure te
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 -p raft -p pyetcd -p examples --exclude '/test_|examples/web'
 	$(BIN)/python -m scripts.laptops --wine --only quick
-	$(PYTEST) -m extended --ignore tests/deploy/test_archive.py --durations=10 --timeout=900
+	$(MAKE) test-extended-suite
+
+# Slow tests wait more than they compute, so two cores have time for three. More would cause elections.
+SIDE_BY_SIDE := --numprocesses=3
+
+# Without the tests that have targets of their own, so that a release runs each scenario once
+test-extended-suite: $(TOOLS) $(NEWEST_ETCD) $(SEAWEEDFS)
+	$(PYTEST) -m 'extended and not (systemd or containers or kubernetes)' -k 'not stand_ins' \
+		--ignore tests/deploy/test_archive.py $(SIDE_BY_SIDE) --dist=loadfile --durations=10 --timeout=900
 
 # Without CI, because the tests that need Linux are skipped. See tests/faults.md.
 test-imitated-mac: $(TOOLS)
@@ -348,21 +357,43 @@ faults: $(if $(SMALL_STEPS),$(TOOLS),$(WHEEL))
 	$(if $(SMALL_STEPS),$(BIN)/python,$(INSTALLED)) -m scripts.soak \
 		--seconds $(or $(SECONDS),600) $(if $(SMALL_STEPS),--small-steps) $(if $(PLAIN),--plain)
 
+# ONLY='lost-volume scale' selects the tests whose names begin with these words. $(call SELECT,NAMES) is
+# the option for pytest, and $(call REQUIRE_NAMES,FOLDER,SELECT) fails if a name selects nothing.
+SELECT = -k '$(subst _ test_,_ or test_,$(patsubst %,test_%_,$(subst -,_,$(1))))'
+REQUIRE_NAMES = $(foreach name,$(ONLY),$(PYTEST) -qq --collect-only $(1) $(call $(2),$(name)) \
+	|| { echo "error: no test is named $(name); see tests/faults.md" >&2; exit 1; };)
+# With CI, a missing prerequisite fails a test instead of skipping it.
+NO_SKIPS := env CI=true $(PYTEST) -v --durations=20
+
 # A kubeadm control plane with simulated nodes, and the Helm chart on a real kubelet; needs root. See tests/faults.md.
+# The chart's tests mostly wait for Kubernetes, so three at a time share one node.
+PARTS = $(or $(ONLY),kubeadm chart)
+ON_NODE := $(BIN)/python -m tests.deploy.kubernetes.node
 test-kubernetes: $(TOOLS) $(KUBERNETES) $(HELM) $(SEAWEEDFS)
-	$(BIN)/python -m scripts.kubernetes $(if $(ONLY),--only $(ONLY))
+	@$(call REQUIRE_NAMES,tests/deploy/kubernetes,SELECT)
+	$(if $(filter kubeadm,$(PARTS)),$(NO_SKIPS) tests/deploy/kubernetes $(call SELECT,kubeadm))
+	$(if $(filter-out kubeadm,$(PARTS)),$(ON_NODE) $(NO_SKIPS) tests/deploy/kubernetes \
+		$(call SELECT,$(filter-out kubeadm,$(PARTS))) $(SIDE_BY_SIDE) --dist=worksteal)
 
 kubernetes-node: $(TOOLS) $(KUBERNETES) $(HELM)
-	$(BIN)/python -m scripts.kubernetes.node
+	$(ON_NODE)
 
-# `pyetcd apply` on Debian containers with systemd; needs root. See tests/faults.md.
-test-machines: $(TOOLS) $(if $(filter archive,$(or $(ONLY),archive)),$(ARCHIVE))
-	$(BIN)/python -m scripts.machines $(if $(ONLY),--only $(ONLY)) $(if $(filter-out 0,$(COMPILED)),--compiled)
+# The deployment scenarios on Debian containers with systemd; needs root. See tests/faults.md. One test
+# covers several tasks, so here ONLY='rotate replace' selects those that have a word anywhere in their names.
+NEEDS_ARCHIVE = $(filter archive deploy,$(or $(ONLY),archive))
+ON_SYSTEMD = tests/docs -m systemd -k '($(subst $() , or ,$(strip $(subst -,_,$(1))))) $(if $(NEEDS_ARCHIVE),,and not archive)'
+test-machines: $(TOOLS) $(if $(NEEDS_ARCHIVE),$(ARCHIVE))
+	@$(call REQUIRE_NAMES,,ON_SYSTEMD)
+	PYETCD_COMPILE=$(filter-out 0,$(COMPILED)) $(NO_SKIPS) $(call ON_SYSTEMD,$(or $(ONLY),systemd)) $(SIDE_BY_SIDE) --dist=worksteal
+
+# The same scenarios with stand-ins for SSH and systemd
+test-stand-ins: $(TOOLS)
+	$(NO_SKIPS) tests/docs -k stand_ins $(SIDE_BY_SIDE) --dist=worksteal
 
 # The image on the running Docker Engine, or else on a private one; see tests/faults.md.
 test-containers: $(TOOLS) $(NEWEST_ETCD) $(NODE)
-	PATH="$(CURDIR)/build/node/bin:$$PATH" $(BIN)/python -m scripts.containers \
-		$(if $(ONLY),--only $(ONLY)) $(if $(filter 0,$(COMPILED)),--uncompiled)
+	@$(call REQUIRE_NAMES,tests/deploy/containers,SELECT)
+	PATH="$(CURDIR)/build/node/bin:$$PATH" $(NO_SKIPS) tests/deploy/containers $(call SELECT,$(ONLY))
 
 # Injects known bugs, one at a time, and fails if the simulations or `raft.lab check` miss one.
 mutants: $(TOOLS)

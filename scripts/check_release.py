@@ -63,8 +63,7 @@ STEPS: Final = (
         "make test-extended",
         _MANUAL,
         _PACKAGED,
-        f"make site && {_PYTEST} --ignore tests/deploy/test_archive.py"
-        " -m 'extended and not (systemd or containers or kubernetes)'",
+        "make site test-extended-suite",
     ),
     Step("faults", "make faults", _WITHOUT_TESTS),
     Step(

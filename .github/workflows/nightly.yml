@@ -31,6 +31,7 @@ jobs:
           - test-archive
           - test-extended
           - test-machines
+          - test-stand-ins
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:

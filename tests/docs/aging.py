@@ -5,13 +5,13 @@ large as the manual's formula requires. The history and the newest backup are re
 backups are an imitation: they are copies of a real one under earlier names, and have no changes.
 """
 
+import shutil
 import time
 from typing import Final
 
-from tests.docs.administrator import HEALTHY, Administrator, release
+from tests.docs.administrator import HEALTHY, HOSTS, Administrator
 from tests.docs.machines import Machines
 
-HOSTS: Final = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 BACKUP_DIR: Final = "/var/backups/pyetcd"
 # The largest quota that has the smallest history limit, which is a quarter of it
 QUOTA_MIB: Final = 64
@@ -35,30 +35,31 @@ def disk_bytes(quota_mib: int = QUOTA_MIB) -> int:
     return ((4 * quota_mib + 256) << 20) + 35 * BACKUP_BYTES + _DAILY_BYTES
 
 
-def deploy_aged(
-    admin: Administrator, machines: Machines, settings: str = "", program: str = ""
-) -> None:
-    """Deploy `first.tar`, which has this `program`, and go to the administrator's folder."""
-    machines.boot(*HOSTS[1:])
+def deploy_aged(admin: Administrator, *settings: str, commit: str = "HEAD") -> None:
+    """Deploy a commit with its own commands, and go to the administrator's folder."""
+    machines = admin.machines
     machines.resize_disks(disk_bytes())
-    release(admin.home / "first.tar", program)
-    admin.run("pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3\ncd cluster/admin")
-    admin.run(f"printf '%s\\n' ETCD_QUOTA_BACKEND_BYTES={QUOTA_MIB}MiB {settings} >> shared.env")
-    admin.run(f"pyetcd apply --source ../../first.tar\n{FILL_HISTORY}")
+    source, quota = machines.program(commit), f"ETCD_QUOTA_BACKEND_BYTES={QUOTA_MIB}MiB"
+    admin.deploy(source, quota, *settings, commit=commit)
+    admin.run(FILL_HISTORY)
     moments = (time.gmtime(time.time() - 3600 * hours) for hours in _HOURS_AGO)
     stamps = " ".join(time.strftime("%Y%m%dT%H%M%SZ", moment) for moment in moments)
     # A copy of any later backup would be dated before entries that precede it in the log.
     earliest = machines.home(HOSTS[0]) / "earliest"
     for host in HOSTS:
+        if earliest.exists():
+            shutil.copy2(earliest, machines.home(host))
         # A member that starts without backups saves one at once.
         admin.on(
             host,
             f"""systemctl stop pyetcd; rm -r {BACKUP_DIR}/*; systemctl restart pyetcd
+            earliest=$PWD/earliest
             cd {BACKUP_DIR}
             until set -- *.db; [ -e "$1" ]; do sleep 0.2; done
             test $(stat -c %s $1) -gt {BACKUP_BYTES // 2}
-            [ -e {earliest} ] || cp -p $1 {earliest}
-            for stamp in {stamps}; do cp -p {earliest} copy; mv copy $stamp-${{1#*-}}; done""",
+            [ -e $earliest ] || cp -p $1 $earliest
+            chown pyetcd: $earliest
+            for stamp in {stamps}; do cp -p $earliest copy; mv copy $stamp-${{1#*-}}; done""",
         )
     admin.run(HEALTHY)
 

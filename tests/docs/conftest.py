@@ -12,9 +12,11 @@ import pytest
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import ZSH, Network, Reader
 from scripts.harness.processes import OTHER_SERVER
-from tests.docs.administrator import Administrator
+from tests.docs.administrator import HOSTS, Administrator
 from tests.docs.aging import deploy_aged
 from tests.docs.machines import Machines
+from tests.docs.stand_in_machines import StandInMachines
+from tests.docs.systemd_machines import SystemdMachines
 
 TOOLS = ("bash", "curl", "ip", "nsenter", "openssl", "unshare")
 
@@ -55,13 +57,14 @@ def init_reader(init_cluster: InitCluster, monkeypatch: pytest.MonkeyPatch) -> I
 
 
 @pytest.fixture
-def machines(reader: Reader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]:
-    """The reader's machines, of which only 10.0.0.1 has been started."""
+def machines(
+    request: pytest.FixtureRequest, reader: Reader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Machines]:
+    """The reader's machines, of which only 10.0.0.1 has been started; see `machines.on_both`."""
     if not all(map(shutil.which, ("git", "runuser", "setpriv", "useradd"))):
         pytest.skip("needs git, runuser, setpriv and useradd")
-    if any(map(os.path.exists, ("/etc/pyetcd", "/etc/pyetcd.env", "/opt/pyetcd"))):
-        pytest.skip("pyetcd is deployed on this machine, so its overlays would not be empty")
-    machines = Machines(reader.network, tmp_path / "machines", {"db4.example.com": "10.0.0.4"})
+    back_end = SystemdMachines if getattr(request, "param", "") == "systemd" else StandInMachines
+    machines = back_end(reader.network, tmp_path / "machines", {"db4.example.com": "10.0.0.4"})
     monkeypatch.setenv("PATH", f"{machines.programs}:{os.environ['PATH']}")
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
     try:
@@ -81,7 +84,16 @@ def admin(machines: Machines, tmp_path: Path) -> Administrator:
 
 
 @pytest.fixture
-def aged(admin: Administrator, machines: Machines) -> Administrator:
+def deployed(admin: Administrator, machines: Machines) -> Administrator:
+    """The administrator of a new cluster, on one of whose machines a login prints a greeting."""
+    for name in (".profile", ".bashrc"):
+        (machines.home(HOSTS[0]) / name).write_text("printf Welcome\n")
+    admin.deploy(machines.program())
+    return admin
+
+
+@pytest.fixture
+def aged(admin: Administrator) -> Administrator:
     """The administrator of a cluster with a full history, full retention and small disks."""
-    deploy_aged(admin, machines)
+    deploy_aged(admin)
     return admin

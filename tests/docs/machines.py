@@ -1,159 +1,177 @@
 """Empty machines for a reader to deploy on, each with its own network, files and processes.
 
-A machine's /etc, /opt, /usr and /var are overlays that vanish with it, /run is its own, and all
-else but its home directory is read-only, so install scripts run unchanged as root. `ssh`, `scp`,
-`sudo`, systemd, Python and the package installers are stand-ins.
+There are two back ends: `stand_in_machines.py` for CI, and `systemd_machines.py` for a release.
 """
 
 import os
-import shlex
+import shutil
 import subprocess
-import sys
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Final
 
-import pyetcd
+import pytest
+
 from scripts.harness.page import Network
 
-_HERE: Final = Path(__file__).parent
-_BOOT: Final = f"""\
-shared=$(findmnt -ln --options rw --output TARGET | grep -Ev '^/(dev|proc|sys)(/|$)')
-mount --bind "$PWD" "$PWD"
-cd "$PWD"
-mount -t tmpfs layers layers
-for path in /etc /opt /usr /var; do
-    layer=$PWD/layers$path
-    mkdir -p $layer/upper $layer/work
-    echo "overlay $path overlay lowerdir=$path,upperdir=$layer/upper,workdir=$layer/work"
-done > layers/fstab
-echo "$shared" | while read -r path; do mount -o remount,bind,ro "$path"; done
-mount -t tmpfs run /run
-mount --all --fstab layers/fstab
-mkdir -p /etc/systemd/system /usr/local/sbin /run/service
-cp {_HERE}/stand_ins/* ../remote/* /usr/local/sbin
-cp ../hosts ../sources /etc
-touch journal.txt
-ln -s "$PWD/journal.txt" /var/log
-cd /run/service
-echo inactive > ActiveState
-echo 0 | tee MainPID > NRestarts
-echo | tee Job StatusText > InvocationID
-ip link set lo up
-echo up
-exec cat
-"""
-# Like the real one, it passes the command to a shell, whose startup files may print something.
-_SSH: Final = """\
-while :; do
-    case $1 in -o) shift 2 ;; -*) shift ;; *) break ;; esac
-done
-host=$1
-shift
-[ -e "$machines/$host/enter" ] || { echo "ssh: $host: No route to host" >&2; exit 255; }
-exec "$machines/$host/enter" "[ ! -e .profile ] || . ./.profile; $*"
-"""
-_SCP: Final = """\
-for target; do :; done
-for source in "$@"; do
-    case $source in -r | "$target") continue ;; esac
-    cp -r "$source" "$machines/$(echo "${target%:}" | tr -d '[]')"
-done"""
+_SYSTEMD: Final = pytest.param(
+    "systemd", marks=[pytest.mark.slow, pytest.mark.extended, pytest.mark.systemd]
+)
+# A test without either of these marks runs only on the stand-ins.
+on_both: Final = pytest.mark.parametrize("machines", ["stand_ins", _SYSTEMD], indirect=True)
+on_systemd: Final = pytest.mark.parametrize("machines", [_SYSTEMD], indirect=True)
+
+MAIN_PID: Final = "$(systemctl show --property=MainPID --value pyetcd)"
+UNSHARE: Final = ("unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc")
 
 
-class Machines:
-    """The machines on the reader's network. The reader needs `programs` in PATH."""
+class Machines(ABC):
+    """The machines on the reader's network. The reader needs `programs` in PATH.
+
+    Besides `ssh` and `scp`, these programs are `on HOST SCRIPT`, which runs a script as root
+    without logging in, and `from HOST COMMAND...`, which runs the reader's own command with that
+    machine's address.
+    """
+
+    # The directories to search for the files that have been written on a machine
+    written: str
 
     def __init__(self, network: Network, directory: Path, hosts: dict[str, str]) -> None:
         """`hosts` maps host names to addresses, for the machines to resolve."""
         self._network = network
         self._directory = directory
         self._hosts = hosts
-        self._holders: dict[str, subprocess.Popen[bytes]] = {}
+        # The process that holds each machine's namespaces, and the directory in which it started
+        self._holders: dict[str, tuple[subprocess.Popen[bytes], Path]] = {}
         self._disk_bytes = 0
         self.programs = directory / "reader"
-        place = f"machines={directory}\n"
-        _write_programs(self.programs, pipx="", ssh=place + _SSH, scp=place + _SCP)
-        logged = 'echo "${0##*/} $*" >> /var/log/installers.txt'
-        _write_programs(
-            directory / "remote",
-            sudo='exec "$@"',
-            systemd=f"exec {sys.executable} -S {_HERE / 'systemd.py'}",
-            journalctl="tail -n 15 /var/log/journal.txt",
-            gcc="",
-            dnf=logged,
-            **{"apt-get": logged},
-        )
+        run = f'host=$1; shift; exec {directory}/"$host"/{{}} "$@"'.format
+        write_programs(self.programs, make="", pipx="", on=run("enter"), **{"from": run("network")})
         names = "".join(f"{address} {name}\n" for name, address in hosts.items())
-        (directory / "hosts").write_text(f"127.0.0.1 localhost\n{names}")
-        (directory / "sources").write_text(
-            f"export PYTHON={sys.executable} PYTHONPATH={Path(pyetcd.__file__).parents[1]}\n"
-        )
+        (directory / "hosts").write_text(f"127.0.0.1 localhost machine\n{names}")
+        # Without a fixed MAC address, that of the bridge would change with its ports.
         self._in_network(
-            "ip link add name lan up type bridge\n"
+            "ip link add name lan address 02:00:00:00:00:fe up type bridge\n"
             "ip address add 10.0.0.254/24 dev lan\n"
             "ip address add fd00::fe/64 dev lan nodad || true"
         )
 
+    @abstractmethod
+    def program(self, commit: str = "HEAD") -> Path:
+        """Return a release that the machines install with pip, for `pyetcd apply --source`."""
+
+    @abstractmethod
+    def archive(self) -> Path:
+        """Return the Linux archive of the sources under test."""
+
+    @abstractmethod
+    def runs(self, host: str, source: Path) -> bool:
+        """Return whether a machine's running member was installed from this source."""
+
+    @abstractmethod
+    def _start(self, home: Path) -> tuple[subprocess.Popen[bytes], str]:
+        """Return the result of `hold`, and a script that runs its argument on the new machine."""
+
+    @abstractmethod
+    def _wait_for_boot(self, host: str) -> None: ...
+
+    @abstractmethod
+    def _save_journal(self, host: str) -> None:
+        """Bring the file `journal.txt` in a machine's home directory up to date."""
+
+    @property
+    def running(self) -> list[str]:
+        return [*self._holders]
+
     def boot(self, *hosts: str) -> None:
         """Start empty machines. Raises PermissionError if this system does not allow that."""
         for host in hosts:
-            self._boot(host)
+            home = self.home(host)
+            (home / "layers").mkdir(parents=True, exist_ok=True)
+            holder, enter = self._start(home)
+            self._holders[host] = holder, home
+            network = f'exec nsenter --net=/proc/{holder.pid}/ns/net "$@"'
+            write_programs(home, enter=enter, network=network)
+            address = ip_address(self._hosts.get(host, host))
+            suffix = "/24 dev eth0" if address.version == 4 else "/64 dev eth0 nodad"
+            self._in_network(
+                f"ip link add name port{holder.pid} up master lan type veth"
+                f" peer name eth0 netns {holder.pid}\n"
+                f"{home}/network sh -ec 'ip address add {address}{suffix}; ip link set eth0 up'\n"
+                "ip neighbour flush dev lan"
+            )
+        for host in hosts:
+            self._wait_for_boot(host)
         if self._disk_bytes:
             self.resize_disks(self._disk_bytes)
+
+    def destroy(self, host: str) -> None:
+        """Cut a machine's power, and discard its disk."""
+        self._save_journal(host)
+        (self.home(host) / "enter").unlink()
+        holder, _ = self._holders.pop(host)
+        # The network goes first, so that no connection is closed properly.
+        try:
+            self._in_network(f"ip link delete port{holder.pid}")
+        finally:
+            holder.communicate()
+
+    def change_address(self, old: str, new: str) -> None:
+        self.home(new).mkdir()
+        for name in ("enter", "network"):
+            (self.home(old) / name).rename(self.home(new) / name)
+        self._holders[new] = self._holders.pop(old)
+        self.run(new, f"ip address delete {old}/24 dev eth0; ip address add {new}/24 dev eth0")
 
     def resize_disks(self, size_bytes: int) -> None:
         """Set the size of each machine's only disk, also for the machines that are booted later."""
         self._disk_bytes = size_bytes
-        for host in self._holders:
-            script = f"mount -o remount,size={size_bytes} $PWD/layers"
-            subprocess.run([self.home(host) / "enter", script], check=True)
+        for holder, home in self._holders.values():
+            spaces = f"/proc/{holder.pid}/ns"
+            enter = ["nsenter", f"--mount={spaces}/mnt", f"--pid={spaces}/pid_for_children"]
+            remount = ["mount", "-o", f"remount,size={size_bytes}", home / "layers"]
+            subprocess.run([*enter, *remount], check=True)
 
-    def _boot(self, host: str) -> None:
-        home = self.home(host)
-        (home / "layers").mkdir(parents=True, exist_ok=True)
-        # All of the machine's processes die when its standard input is closed.
-        self._holders[host] = holder = subprocess.Popen(
-            ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "sh", "-ec", _BOOT],
-            cwd=home,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-        )
-        assert holder.stdout is not None
-        if holder.stdout.readline() != b"up\n":
-            raise PermissionError("cannot create namespaces with overlay mounts")
-        spaces = f"/proc/{holder.pid}/ns"
-        path = shlex.quote(f"/usr/local/sbin:/usr/local/bin:/usr/sbin:{os.defpath}:/sbin")
-        _write_programs(
-            home,
-            enter=f"exec nsenter --net={spaces}/net --mount={spaces}/mnt"
-            f" --pid={spaces}/pid_for_children"
-            f' env -i -C {home} PATH={path} TMPDIR=/var/tmp sh -ec "$1"',
-        )
-        address = ip_address(self._hosts.get(host, host))
-        suffix = "/24 dev eth0" if address.version == 4 else "/64 dev eth0 nodad"
-        self._in_network(
-            f"ip link add name port{holder.pid} up master lan type veth"
-            f" peer name eth0 netns {holder.pid}\n"
-            f"{home}/enter 'ip address add {address}{suffix}; ip link set eth0 up'\n"
-            "ip neighbour flush dev lan"
-        )
+    @contextmanager
+    def full_disk(self, host: str) -> Iterator[None]:
+        """Leave no free space during a block, not even for root. Call `resize_disks` first."""
+        assert self._disk_bytes
+        holder, home = self._holders[host]
+        filler, is_done = Path(f"/proc/{holder.pid}/root{home}/layers/filler"), threading.Event()
 
-    def destroy(self, host: str) -> None:
-        """Kill a machine's processes, and discard its disk."""
-        (self.home(host) / "enter").unlink(missing_ok=True)
-        holder = self._holders.pop(host)
-        holder.communicate()
-        # A connection that cannot finish closing keeps the network namespace alive for minutes,
-        # and it would compete with a new machine for the address. Otherwise, the port is gone.
-        self._in_network(f"ip link delete port{holder.pid} 2>/dev/null || true")
+        def fill() -> None:
+            with filler.open("ab") as file:
+                # In shrinking steps, because the member keeps writing.
+                while free := shutil.disk_usage(filler).free:
+                    with suppress(OSError):
+                        size = filler.stat().st_size
+                        os.posix_fallocate(file.fileno(), size, max(free // 2, 4096))
 
-    def change_address(self, old: str, new: str) -> None:
-        self.home(new).mkdir()
-        enter = (self.home(old) / "enter").rename(self.home(new) / "enter")
-        self._holders[new] = self._holders.pop(old)
-        script = f"ip address delete {old}/24 dev eth0; ip address add {new}/24 dev eth0"
-        subprocess.run([enter, script], check=True)
+        def refill() -> None:
+            # The member frees space by deleting its backups.
+            while not is_done.wait(0.01):
+                fill()
+
+        fill()
+        thread = threading.Thread(target=refill)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_done.set()
+            thread.join()
+            filler.unlink()
+
+    def run(self, host: str, script: str, text: str = "") -> str:
+        """Run a script as root with `text` as its input, and return its output."""
+        command = [self.home(host) / "enter", script]
+        done = subprocess.run(command, input=text, capture_output=True, text=True)
+        assert done.returncode == 0, f"{host}: {script}\n{done.stdout}{done.stderr}"
+        return done.stdout.strip()
 
     def beside(self, command: list[str]) -> list[str]:
         """Return a command that runs `command` on the reader's network, with its host names."""
@@ -162,23 +180,38 @@ class Machines:
         return self._network.enter(["unshare", "--mount", "sh", "-ec", script, hosts, *command])
 
     def home(self, host: str) -> Path:
-        """Return the directory in which `ssh` starts, which the test can use too."""
+        """Return the directory in which `ssh` and `on` start, which the test can use too."""
         return self._directory / host
 
     def logs(self) -> dict[str, str]:
         """Return what the service has logged on each machine."""
+        for host in self._holders:
+            self._save_journal(host)
         paths = sorted(self._directory.glob("*/journal.txt"))
         return {path.parent.name: path.read_text() for path in paths}
 
     def close(self) -> None:
-        for host in [*self._holders]:
+        for host in self.running:
             self.destroy(host)
 
     def _in_network(self, script: str) -> None:
         subprocess.run(self._network.enter(["sh", "-ec", script]), check=True)
 
 
-def _write_programs(directory: Path, **scripts: str) -> None:
+def hold(command: list[str], home: Path) -> subprocess.Popen[bytes]:
+    """Start a machine's first process, which prints "up", and exits when its input is closed.
+
+    The kernel then removes the machine's processes and mounts, even if the tests were killed.
+    """
+    holder = subprocess.Popen(command, cwd=home, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    assert holder.stdout is not None
+    if holder.stdout.readline() != b"up\n":
+        holder.communicate()
+        raise PermissionError("cannot create namespaces with overlay mounts")
+    return holder
+
+
+def write_programs(directory: Path, **scripts: str) -> None:
     directory.mkdir(parents=True, exist_ok=True)
     for name, script in scripts.items():
         (directory / name).write_text(f"#!/bin/sh -e\n{script}\n")

@@ -1,6 +1,6 @@
 """The manual's procedures work on the cluster of `aging.py`.
 
-`test_maintenance.py` and `test_disaster_recovery.py` run the remaining ones on that cluster.
+The other tests that use the fixture `aged` run the remaining ones on that cluster.
 """
 
 import re
@@ -9,27 +9,21 @@ from pathlib import Path
 
 import pytest
 
-from scripts.harness.releases import PREVIOUS, RELEASES, extract
-from tests.docs.administrator import HEALTHY, Administrator, release
+from tests.docs.administrator import HEALTHY, HOSTS, Administrator
 from tests.docs.aging import (
     BACKUP_BYTES,
     BACKUP_DIR,
-    FILL_HISTORY,
-    HOSTS,
     assert_no_backup_was_evicted,
-    deploy_aged,
 )
 from tests.docs.machines import Machines
 from tests.docs.manual import commands, sections
+from tests.docs.stand_in_machines import release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 BACKUPS, RECOVERY = sections("backups.md"), sections("recovery.md")
 COPY = BACKUPS["Copy the backups off the machines"]
 GET = "pyetcdctl get --print-value-only color"
-IMPORT_PATH = (
-    "grep -z ^PYTHONPATH= /proc/$(systemctl show --property=MainPID --value pyetcd)/environ"
-)
 DATA = "/var/lib/pyetcd/node1.etcd"
 
 
@@ -163,33 +157,6 @@ def test_cluster_moves_to_other_machines(aged: Administrator, machines: Machines
 
 
 @pytest.mark.extended
-def test_previous_release_is_restored_upgraded_and_brought_back(
-    admin: Administrator, machines: Machines
-) -> None:
-    sources = extract(RELEASES[PREVIOUS]) or pytest.skip("git lacks the previous release")
-    deploy_aged(admin, machines, program=f"PYTHONPATH={sources}")
-    release(admin.home / "second.tar")
-    admin.run("pyetcdctl put color red; pyetcdctl snapshot save ../before-upgrade.snapshot")
-    admin.run("pyetcd init client app --prefix writer/; pyetcd apply")
-    with admin.writing(), admin.writing("../clients/app"):
-        for archive, is_old in (("second.tar", False), ("first.tar", True)):
-            admin.run(f"pyetcdctl downgrade status; pyetcd apply --source ../../{archive}")
-            for host in HOSTS:
-                assert (str(sources) in admin.on(host, IMPORT_PATH)) == is_old
-            # This replaces the whole history, so each release has to compact that of the other.
-            admin.run(f"{FILL_HISTORY}; pyetcdctl put color green; {HEALTHY}")
-            assert "permission denied" in admin.fail(f"PYETCDCTL_DIR=../clients/app {GET}")
-    written = admin.run("pyetcdctl get --prefix writer/")
-    admin.run("pyetcd apply --restore")
-    assert admin.run("pyetcdctl get --prefix writer/") == written
-    assert admin.run(GET) == "green\n"
-    admin.run("pyetcd apply --source ../../second.tar")
-    admin.run("pyetcd apply --source ../../first.tar --restore ../before-upgrade.snapshot")
-    assert admin.run(GET) == "red\n"
-    assert_no_backup_was_evicted(machines)
-
-
-@pytest.mark.extended
 def test_members_return_after_kills_and_with_other_disks(aged: Administrator) -> None:
     aged.run("pyetcdctl put color red")
     # This imitates the kernel's response to a lack of memory, and then a power failure.
@@ -209,38 +176,13 @@ def test_members_return_after_kills_and_with_other_disks(aged: Administrator) ->
 
 
 @pytest.mark.extended
-def test_folder_is_shared_in_git(aged: Administrator) -> None:
-    git = "git -c user.name=a -c user.email=a@example.com"
-    commit = f"git add -A; {git} commit -qm change"
-    aged.run(f"git init -q; {commit}; git clone -q . ../../clone")
-    aged.run(f"cp *ca-key.pem root-password ../../clone; pyetcd init client app; {commit}")
-    aged.run(f"cd ../../clone; pyetcd apply; pyetcd init renew; pyetcd apply; {commit}")
-    aged.run("PYETCDCTL_DIR=. pyetcdctl put color red; cd ../cluster/admin")
-    assert "is outdated" in aged.fail("pyetcd apply")
-    aged.run(f"{git} pull --no-rebase --no-edit ../../clone || true; pyetcd apply; {commit}")
-    follow(aged, sections("users.md")["Change or reset root's password"])
-    aged.run("cd ../../clone; pyetcd init rebuild-folder 10.0.0.1; pyetcd apply")
-    assert aged.run(f"PYETCDCTL_DIR=. {GET}") == "red\n"
-
-
-@pytest.mark.extended
-def test_lost_folder_is_rebuilt(aged: Administrator) -> None:
-    aged.run("pyetcdctl put color red; cd ../..; mv cluster lost")
-    follow(aged, RECOVERY["The administrator's folder is lost"])
-    aged.run("diff -r lost/admin/program cluster/admin/program; cd cluster/admin")
-    login = GET + " --user root:$(cat {}/root-password)"
-    assert aged.run(login.format(".")) == "red\n"
-    assert "authentication failed" in aged.fail(login.format("../../lost/admin"))
-    aged.fail(f"{GET} --cert ../../lost/admin/client.pem --key ../../lost/admin/client-key.pem")
-
-
-@pytest.mark.extended
 def test_data_moves_to_a_new_cluster_and_its_only_member_is_repaired(
     aged: Administrator, machines: Machines
 ) -> None:
     aged.run("pyetcdctl put color red; cd ../..; rm -r cluster")
     machines.boot(new := "10.0.0.11")
-    aged.run(f"pyetcd init node1={new}; pyetcd apply --source first.tar; cd cluster/admin")
+    aged.run(f"pyetcd init node1={new}; pyetcd apply --source {machines.program()}")
+    aged.run("cd cluster/admin")
     aged.on(HOSTS[0], "sudo pyetcdctl snapshot save old.snapshot")
     for host in HOSTS:
         aged.on(host, "systemctl stop pyetcd")

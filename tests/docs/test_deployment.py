@@ -5,8 +5,10 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.docs.administrator import HEALTHY, Administrator
-from tests.docs.machines import Machines
+from pyetcd.version import VERSION
+from tests.docs.administrator import HEALTHY, HOSTS, Administrator
+from tests.docs.checks import check_machines, check_release
+from tests.docs.machines import Machines, on_both
 from tests.docs.manual import README, check_samples, commands, sections
 
 DEPLOY = sections("deploy.md")["Deploy the cluster"]
@@ -14,23 +16,22 @@ ADD_CLIENT = sections("users.md")["Give an application or a person access"]
 COMMANDS = commands(DEPLOY).splitlines()
 BY_HAND = commands(sections("by-hand.md")["Install `init`'s folders without SSH"]).splitlines()
 UNINSTALL = commands(sections("deploy.md")["Uninstall"])
-HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
+ARCHIVE = f"dist/pyetcd-{VERSION}+g1234abcd-linux-x86_64.tar.gz"
 NEW_HOST = "db4.example.com"
 CURL = "curl --fail --max-time 20"
-# The fixed dates give the commit a fixed hash, which is part of the output.
 CLONE = """\
 git init -q clone
 cd clone
 mkdir pyetcd
 touch pyetcd/version.py
 git add pyetcd
-export GIT_AUTHOR_DATE=2026-01-01T00:00Z GIT_COMMITTER_DATE=2026-01-01T00:00Z
 git -c user.name=a -c user.email=a@b commit -q -m clone
 rm -r pyetcd"""
 
 
-def test_page_needs_at_most_five_commands() -> None:
-    assert len(COMMANDS) <= 5
+def test_page_needs_at_most_five_commands_after_the_build() -> None:
+    assert COMMANDS[0] == "make archive"
+    assert len(COMMANDS[1:]) <= 5
     assert [command for command in COMMANDS if re.search(r"[;&|>`]|\$\(", command)] == []
 
 
@@ -40,18 +41,21 @@ def test_readme_shows_commands_of_the_page() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(400)
-def test_documented_steps_create_a_secure_cluster_that_can_grow_and_renew(
+@pytest.mark.timeout(900)
+@on_both
+def test_documented_steps_deploy_a_secure_cluster_from_the_archive_that_can_grow(
     admin: Administrator, machines: Machines
 ) -> None:
     """One test runs all stages, because deploying takes most of the time."""
     machines.boot(*HOSTS[1:], NEW_HOST)
-    admin.run(CLONE)
+    admin.run(f"mkdir -p clone/dist; cd clone; ln -s {machines.archive()} {ARCHIVE}")
     output = admin.run("\n".join(COMMANDS).replace("pyetcdctl health", HEALTHY))
     check_samples(DEPLOY, output)
+    check_release(admin, machines.archive())
     admin.run("pyetcdctl put secret hunter2")
     stages: list[Callable[[Administrator], None]] = [
-        check_machine,
+        check_machines,
+        check_files,
         check_leader_is_moved,
         check_script_installs_the_same_as_apply,
         check_wrong_folders_are_refused,
@@ -72,22 +76,23 @@ def test_documented_steps_create_a_secure_cluster_that_can_grow_and_renew(
 @pytest.mark.extended
 def test_cluster_can_be_installed_without_apply(admin: Administrator, machines: Machines) -> None:
     machines.boot(*HOSTS[1:])
-    admin.run("\n".join([CLONE, *COMMANDS[:2], *BY_HAND, "cd cluster/admin", HEALTHY]))
+    admin.run("\n".join([CLONE, *COMMANDS[:3], *BY_HAND, "cd cluster/admin", HEALTHY]))
     assert "nothing to change" in admin.run("pyetcd apply --source ../../clone")
 
 
 def check_script_installs_the_same_as_apply(admin: Administrator) -> None:
-    output = admin.run("\n".join(["cd ../../clone", *BY_HAND, "cd cluster/admin"]))
+    source = f"cd ../../clone; cp {ARCHIVE} ../cluster/pyetcd.tar.gz"
+    output = admin.run("\n".join([source, *BY_HAND[1:], "cd cluster/admin"]))
     assert output.count("nothing changed") == 3
 
 
-def check_machine(admin: Administrator) -> None:
+def check_files(admin: Administrator) -> None:
     assert "HEALTHY: " in admin.on("10.0.0.2", HEALTHY.replace("pyetcdctl", "sudo pyetcdctl"))
     secrets = "/etc/pyetcd/*-key.pem /etc/pyetcd/client/*-key.pem /etc/pyetcd/root-password"
-    modes = admin.run(f"ssh 10.0.0.2 'stat -c %U:%a {secrets} /var/backups/pyetcd'")
+    modes = admin.on("10.0.0.2", f"stat -c %U:%a {secrets} /var/backups/pyetcd")
     assert modes.split() == ["pyetcd:400", "pyetcd:400", "root:600", "pyetcd:400", "pyetcd:700"]
-    admin.run("ssh 10.0.0.2 'runuser -u pyetcd -- cat /etc/pyetcd/*.pem >/dev/null'")
-    saved = " || ".join(f"ssh {host} grep -rq hunter2 /var/backups/pyetcd" for host in HOSTS)
+    admin.on("10.0.0.2", "runuser -u pyetcd -- cat /etc/pyetcd/*.pem >/dev/null")
+    saved = " || ".join(f"on {host} 'grep -rq hunter2 /var/backups/pyetcd'" for host in HOSTS)
     admin.run(f"until {saved}; do sleep 1; done")
 
 
@@ -99,8 +104,8 @@ def check_leader_is_moved(admin: Administrator) -> None:
 
 def check_wrong_folders_are_refused(admin: Administrator) -> None:
     admin.run(f"scp -r ../node2 10.0.0.1:\nscp -r ../node2 {NEW_HOST}:")
-    assert "different member" in admin.fail("ssh 10.0.0.1 sh node2/install.sh")
-    assert "needs the address 10.0.0.2" in admin.fail(f"ssh {NEW_HOST} sh node2/install.sh")
+    assert "different member" in admin.fail("ssh 10.0.0.1 sudo sh node2/install.sh")
+    assert "needs the address 10.0.0.2" in admin.fail(f"ssh {NEW_HOST} sudo sh node2/install.sh")
 
 
 def check_strangers_read_nothing(admin: Administrator) -> None:
@@ -123,8 +128,7 @@ def check_strangers_read_nothing(admin: Administrator) -> None:
     assert admin.run("(cd ../clients/app; pyetcdctl put app/color red)") == "OK\n"
     members = f"{CURL} --cacert peer-ca.pem https://10.0.0.1:2380/members"
     # A member's certificate works only from its own address.
-    own = "--cert peer.pem --key peer-key.pem"
-    assert "node3" in admin.on("10.0.0.2", f"cd /etc/pyetcd; {members} {own}")
+    assert "node3" in admin.run(f"from 10.0.0.2 {members} {peer}")
     for identity in ("", forged, app, root, peer):
         admin.fail(f"{members} {identity}")
 
@@ -139,24 +143,24 @@ cp ../node4/*{{ca,crl}}.pem ../node4/server* ../node4/root-password ../stranger
 cp ../clients/app/client.pem ../stranger/peer.pem
 cp ../clients/app/client-key.pem ../stranger/peer-key.pem
 sed 's,/etc/pyetcd/,,; s,/var/lib/pyetcd/,,; /BACKUP/d' ../node4/pyetcd.env > ../stranger/env
-scp -r ../stranger {NEW_HOST}:
-ssh {NEW_HOST} "cd stranger
-    env PYTHONPATH='$PYTHONPATH' \\$(cat env) $(type -P pyetcd) 2> log &
-    until grep -q 'has no data and is waiting' log; do sleep 0.2; done
-    kill \\$!; wait"
-ssh 10.0.0.1 'grep -q "this member refuses the peer at .*10.0.0.4" journal.txt'""")
+cd ../stranger
+from {NEW_HOST} env $(cat env) pyetcd 2> log &
+until grep -q 'has no data and is waiting' log; do sleep 0.2; done
+kill $!; wait; cd ../admin""")
+    assert re.search("this member refuses the peer at .*10.0.0.4", admin.machines.logs()[HOSTS[0]])
     assert "unstarted" in admin.run("pyetcdctl member list")
     for step in rest:
         admin.run(step)
     admin.run("until pyetcdctl member list | grep 'started, node4, .*false'; do sleep 1; done")
-    assert "node4=" in admin.run("ssh 10.0.0.1 grep ETCD_INITIAL_CLUSTER= /etc/pyetcd.env")
+    assert "node4=" in admin.on("10.0.0.1", "grep ETCD_INITIAL_CLUSTER= /etc/pyetcd.env")
 
 
 def check_renewal(admin: Administrator) -> None:
-    admin.run("ssh 10.0.0.1 'echo ETCD_MAX_BACKUPS=5 >> /etc/pyetcd.env'\ncp -r ../clients ../old")
+    admin.on("10.0.0.1", "echo ETCD_MAX_BACKUPS=5 >> /etc/pyetcd.env")
+    admin.run("cp -r ../clients ../old")
     outputs = [admin.run(step) for step in admin.steps("pyetcd init renew --by-hand")]
     assert "kept /etc/pyetcd.env" in outputs[1]
-    admin.run("ssh 10.0.0.1 grep ETCD_MAX_BACKUPS=5 /etc/pyetcd.env")
+    admin.on("10.0.0.1", "grep ETCD_MAX_BACKUPS=5 /etc/pyetcd.env")
     for pair, port in (("server", 2379), ("peer", 2380)):
         served = f"openssl s_client -connect 10.0.0.3:{port} 2>/dev/null | openssl x509"
         admin.run(f"until {served} | cmp - ../node3/{pair}.pem; do sleep 1; done")

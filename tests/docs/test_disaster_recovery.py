@@ -13,10 +13,11 @@ from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import Reader, blocks, missing_lines
 from scripts.harness.processes import free_port, wait_for
 from scripts.harness.s3_server import needs_s3, s3_server
-from tests.docs.administrator import HEALTHY, Administrator
-from tests.docs.aging import HOSTS, deploy_aged, disk_bytes
-from tests.docs.machines import Machines
-from tests.docs.manual import sections, shell
+from tests.docs.administrator import HEALTHY, HOSTS, Administrator
+from tests.docs.aging import deploy_aged, disk_bytes
+from tests.docs.checks import check_machines
+from tests.docs.machines import Machines, on_both
+from tests.docs.manual import replace_once, sections, shell
 
 BACKUPS = sections("backups.md")
 RESTORE = BACKUPS["Restore the cluster"]
@@ -95,9 +96,9 @@ def test_members_that_are_killed_under_load_are_restored_from_s3(
 # ------------------------------------------------------------------------------- with pyetcd apply
 
 
-def deploy(admin: Administrator, machines: Machines, settings: str = "") -> None:
+def deploy(admin: Administrator, *settings: str) -> None:
     """Deploy an aged cluster with some more settings, and write the key `color`."""
-    deploy_aged(admin, machines, settings)
+    deploy_aged(admin, *settings)
     admin.run("pyetcdctl put color red")
 
 
@@ -118,23 +119,30 @@ def color(admin: Administrator) -> str:
 
 
 @pytest.mark.extended
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1500)
+@on_both
 def test_quota_is_raised_and_lost_quorum_is_regained(
     admin: Administrator, machines: Machines
 ) -> None:
-    deploy(admin, machines, "ETCD_QUOTA_BACKEND_BYTES=16MiB")
+    deploy(admin, "ETCD_QUOTA_BACKEND_BYTES=16MiB")
     admin.run("for key in $(seq 13); do seq -s, 220000 | pyetcdctl put $key || break; done")
     assert "NOSPACE" in admin.run("pyetcdctl alarm list")
     machines.resize_disks(disk_bytes(4096))
     follow(admin, RECOVERY["Clear the NOSPACE alarm (quota exceeded)"])
     admin.run("until pyetcdctl put color green; do sleep 1; done")
-    # The survivor must have received the write.
+    with admin.writing():
+        pass
+    # The survivor must have received the writes.
     admin.run("pyetcdctl --endpoints https://10.0.0.1:2379 get color")
     for host in HOSTS[1:]:
         machines.destroy(host)
     admin.run("pyetcdctl snapshot save ../survivor.snapshot")
-    machines.boot("10.0.0.4", "10.0.0.5")
-    follow(admin, RECOVERY["Recover from lost quorum by forcing a new cluster"])
+    # One of the new machines has a new address, and the other the old one.
+    machines.boot("10.0.0.4", "10.0.0.3")
+    recovery = RECOVERY["Recover from lost quorum by forcing a new cluster"]
+    follow(admin, replace_once(recovery, "pyetcd init move node3=10.0.0.5\n", ""))
+    check_machines(admin)
+    admin.on(HOSTS[0], "grep Cluster.ForceNewCluster /var/lib/pyetcd/*/audit/admin*.log")
     assert "All 3 members are up" in admin.run(HEALTHY)
     assert color(admin) == "green"
     admin.fail("grep -r FORCE_NEW_CLUSTER ..")
@@ -146,7 +154,7 @@ def test_cluster_is_restored_from_its_backups_from_copies_and_from_etcd(
     admin: Administrator, machines: Machines
 ) -> None:
     etcd = shutil.which("etcd") or pytest.skip("etcd is not installed")
-    deploy(admin, machines)
+    deploy(admin)
     admin.run("pyetcdctl put size large\npyetcdctl user add app --no-password")
     follow(admin, RESTORE)
     admin.run(HEALTHY)
@@ -173,10 +181,9 @@ def test_cluster_is_restored_from_its_backups_from_copies_and_from_etcd(
 def test_backups_move_to_s3_and_are_restored_from_there(
     reader: Reader, admin: Administrator, machines: Machines, tmp_path: Path
 ) -> None:
-    deploy(admin, machines, "AWS_EC2_METADATA_DISABLED=true")
+    deploy(admin, "AWS_EC2_METADATA_DISABLED=true")
     with s3_server(tmp_path / "s3", 8333, reader.network.enter, "10.0.0.254") as url:
-        with (admin.directory / "shared.env").open("a") as shared:
-            shared.write(f"{S3_SETTINGS}AWS_ENDPOINT_URL={url}\n")
+        admin.configure(f"{S3_SETTINGS}AWS_ENDPOINT_URL={url}")
         admin.run(f"pyetcd apply\npyetcdctl put color green\n{HEALTHY}")
         assert "pipx inject pyetcd-server boto3" in admin.fail(S3_STATUS.strip())
         admin.install("s3")

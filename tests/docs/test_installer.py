@@ -3,6 +3,7 @@
 import gzip
 import itertools
 import re
+import shlex
 import shutil
 import tarfile
 import zipfile
@@ -21,8 +22,9 @@ from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import parse_machines
 from scripts.archive import packing
 from scripts.harness.processes import wait_for
-from tests.docs.administrator import IDLE, Administrator, release
+from tests.docs.administrator import Administrator
 from tests.docs.machines import Machines
+from tests.docs.stand_in_machines import IDLE, release
 
 pytestmark = pytest.mark.slow
 
@@ -63,7 +65,7 @@ class Installer:
         return folder
 
     def run(self, commands: str) -> str:
-        return self.admin.on(HOST, commands)
+        return self.admin.run(f"ssh {HOST} {shlex.quote(commands)}")
 
     def install(self, arguments: str = "", folder: str = "cluster") -> str:
         return self.run(f"sh {folder}/a/install.sh {arguments}")

@@ -1,6 +1,8 @@
 """The machines on which the manual's commands run behave like real ones."""
 
+import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -27,3 +29,26 @@ def test_destroyed_machine_is_silent_despite_an_unfinished_connection(
     assert "refused" in admin.fail(probe)
     machines.destroy("10.0.0.1")
     assert "refused" not in admin.fail(probe)
+
+
+@pytest.mark.extended
+def test_each_task_that_make_test_machines_accepts_selects_a_scenario() -> None:
+    tasks = """upgrade rollback setting password client renew revoke rotate add remove move replace
+        lost-folder old-folder colleague bad-setting small-quota full-disk crashing jump-host reboot
+        lost-mounts repair lost-quorum point-in-time total-loss uninstall deploy"""
+    collect = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "--collect-only",
+        "-q",
+        "-m",
+        "systemd",
+        "tests/docs",
+    ]
+    lines = subprocess.check_output(collect, cwd=Path(__file__).parents[2], text=True).splitlines()
+    names = [line.partition("::")[2] for line in lines]
+    for task in tasks.replace("-", "_").split():
+        found = [name for name in names if task in name]
+        # `make` leaves out the scenarios with the archive unless the task is one of theirs.
+        assert any(("archive" in name) == (task == "deploy") for name in found), task

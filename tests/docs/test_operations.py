@@ -25,9 +25,9 @@ def test_installed_command_prints_its_version(reader: Reader) -> None:
 
 
 def test_rollback_installs_the_commit_of_the_previous_release() -> None:
-    rollback = commands(sections("upgrades.md")["Roll back or downgrade"])
-    commit = RELEASES[f"{PREVIOUS_RELEASE}.0"]
-    assert f"{PREVIOUS_RELEASE}.tar.gz {commit}\n" in rollback
+    rollback = sections("upgrades.md")["Roll back or downgrade"]
+    assert f"`{RELEASES[f'{PREVIOUS_RELEASE}.0']}` for {PREVIOUS_RELEASE}." in rollback
+    assert f"pyetcd-{PREVIOUS_RELEASE}.0*" in commands(rollback)
 
 
 def unit() -> dict[str, list[str]]:

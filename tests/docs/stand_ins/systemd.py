@@ -1,4 +1,4 @@
-"""Runs the service on a machine of `tests/docs/machines.py`, until it receives SIGTERM.
+"""Runs the service on a machine of `stand_in_machines.py`, until it receives SIGTERM.
 
 The unit's command runs with its user, directory and environment, can write only where the unit
 allows, and is restarted if it fails. The unit's other restrictions are not applied. The stand-in
@@ -45,8 +45,9 @@ def launch(lines: list[tuple[str, str]]) -> subprocess.Popen[bytes]:
     variables = {"PATH": os.environ["PATH"], "NOTIFY_SOCKET": "@notify"}
     for name, text in assignments(Path(unit["EnvironmentFile"])):
         variables[name] = " ".join(shlex.split(text))
+    start = unit["ExecStart"]
     with JOURNAL.open("a") as log:
-        command = ["unshare", "--mount", "sh", "-ec", script + unit["ExecStart"]]
+        command = ["unshare", "--mount", "--propagation=slave", "sh", "-ec", script + start]
         return subprocess.Popen(command, env=variables, stdout=log, stderr=log)
 
 
@@ -58,7 +59,10 @@ def run_once(lines: list[tuple[str, str]], stops: int) -> int:
         exits = os.pidfd_open(process.pid)
         publish(InvocationID=os.urandom(16).hex(), MainPID=process.pid)
         while select.select([notices, exits, stops], [], [])[0] == [notices]:
-            if b"READY=1" in notices.recv(4096).split():
+            notice = dict(re.findall(r"(\w+)=(.*)", notices.recv(4096).decode()))
+            if "STATUS" in notice:
+                publish(StatusText=notice["STATUS"])
+            if "READY" in notice:
                 publish(ActiveState="active")
         os.close(exits)
         process.terminate()

@@ -177,7 +177,7 @@ test-wine: $(TOOLS)
 	$(BIN)/python -m scripts.laptops --wine --only story
 
 # What CI leaves out to stay within 60 minutes. RELEASING.md says which tests belong here.
-test-extended: $(TOOLS) $(NEWEST_ETCD) $(SEAWEEDFS) site test-wheel test-pure test-imitated-mac test-wine
+test-extended: $(TOOLS) test-wheel test-pure test-imitated-mac test-wine
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 -p raft -p pyetcd -p examples --exclude '/test_|examples/web'
 	$(BIN)/python -m scripts.laptops --wine --only quick
@@ -187,7 +187,7 @@ test-extended: $(TOOLS) $(NEWEST_ETCD) $(SEAWEEDFS) site test-wheel test-pure te
 SIDE_BY_SIDE := --numprocesses=3
 
 # Without the tests that have targets of their own, so that a release runs each scenario once
-test-extended-suite: $(TOOLS) $(NEWEST_ETCD) $(SEAWEEDFS)
+test-extended-suite: $(TOOLS) $(NEWEST_ETCD) $(SEAWEEDFS) site
 	$(PYTEST) -m 'extended and not (systemd or containers or kubernetes)' -k 'not stand_ins' \
 		--ignore tests/deploy/test_archive.py $(SIDE_BY_SIDE) --dist=loadfile --durations=10 --timeout=900
 

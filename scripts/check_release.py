@@ -60,10 +60,10 @@ STEPS: Final = (
     ),
     Step(
         "test-extended",
-        "make test-extended",
+        "CI=true make test-extended",
         _MANUAL,
         _PACKAGED,
-        "make site test-extended-suite",
+        "CI=true make test-extended-suite",
     ),
     Step("faults", "make faults", _WITHOUT_TESTS),
     Step(
@@ -73,7 +73,13 @@ STEPS: Final = (
         (),
         "make test-archive",
     ),
-    Step("test-machines", "make test-machines", _OPTIONAL, ("tests/docs",), "make test-machines"),
+    Step(
+        "test-machines",
+        "make test-machines",
+        _OPTIONAL,
+        ("tests/docs", ":!*.md"),
+        "make test-machines",
+    ),
     Step(
         "test-kubernetes",
         "make test-kubernetes",

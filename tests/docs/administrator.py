@@ -102,6 +102,10 @@ class Administrator:
         """Run a command that must fail, and return its output."""
         return self.run(f"if {command}; then echo it succeeded; false; fi")
 
+    def refusal(self, command: str = "pyetcd apply", status: int = 1) -> str:
+        """Run a command that must exit with this status, and return its output."""
+        return self.run(f"if {command}; then echo it succeeded; false; else test $? = {status}; fi")
+
     def on(self, host: str, commands: str) -> str:
         """Run commands that must succeed on a machine as root, and return their output."""
         return self.run(f"on {host} {shlex.quote(commands)}")

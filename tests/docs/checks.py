@@ -46,7 +46,7 @@ def processes(admin: Administrator, hosts: Iterable[str] = ()) -> list[str]:
 
 
 def check_machines(admin: Administrator) -> None:
-    _check_cluster(admin)
+    check_cluster(admin)
     check_secrets(admin, admin.members.values())
     for name in (CRL, PEER_CRL):
         expected = (admin.folder / name).read_text().strip()
@@ -56,7 +56,7 @@ def check_machines(admin: Administrator) -> None:
     assert admin.everywhere(_DESCRIBE) == before, "a second apply has changed something"
 
 
-def _check_cluster(admin: Administrator) -> None:
+def check_cluster(admin: Administrator) -> None:
     """Check that the voters are the folder's members, and that each has every write."""
     ctl = f"PYETCDCTL_DIR={admin.folder} pyetcdctl"
     listed = admin.run(f"{ctl} member list")

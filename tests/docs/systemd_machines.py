@@ -82,17 +82,17 @@ class SystemdMachines(Machines):
 
     def runs(self, host: str, source: Path) -> bool:
         """Compare checksums, because the releases of two commits can have the same version."""
-        if source.is_dir():
-            (wheel,) = source.glob("pyetcd_server-*.whl")
-            with zipfile.ZipFile(wheel) as files:
-                (record,) = (name for name in files.namelist() if name.endswith("/RECORD"))
-                expected = files.read(record).decode()
-            path = f"$(grep -m 1 -o '/opt/.*/site-packages' /proc/{MAIN_PID}/maps)/{record}"
-        else:
+        if source.is_file():
             read = ["tar", "-xzOf", source, "--wildcards", "*/SHA256SUMS"]
-            expected = subprocess.check_output(read, text=True)
             path = f"$(dirname $(readlink /proc/{MAIN_PID}/exe))/../SHA256SUMS"
-        return {*expected.split()} <= {*self.run(host, f"cat {path} || true").split()}
+            return self.run(host, f"cat {path}") == subprocess.check_output(read, text=True).strip()
+        (wheel,) = source.glob("pyetcd_server-*.whl")
+        with zipfile.ZipFile(wheel) as files:
+            (record,) = (name for name in files.namelist() if name.endswith("/RECORD"))
+            expected = {*files.read(record).decode().split()}
+        # pip adds its own files to the list.
+        path = f"$(grep -m 1 -o '/opt/.*/site-packages' /proc/{MAIN_PID}/maps)/{record}"
+        return expected <= {*self.run(host, f"cat {path}").split()}
 
     def reboot(self, host: str) -> None:
         """Shut down properly, and boot again."""

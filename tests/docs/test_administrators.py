@@ -27,8 +27,8 @@ def test_only_one_run_works_at_a_time_and_a_killed_one_leaves_nothing(
     with admin.writing(), admin.start("exec pyetcd apply --yes") as run:
         assert run.stdout is not None
         assert any(line.startswith("Preparing") for line in run.stdout)
-        assert "another pyetcd" in admin.fail("pyetcd apply")
-        assert "another pyetcd apply is running" in admin.fail("pyetcd apply --dir ../../copy")
+        assert "another pyetcd" in admin.refusal()
+        assert "another pyetcd apply is running" in admin.refusal("pyetcd apply --dir ../../copy")
         assert any(line.startswith("[") for line in run.stdout)
         # The kill comes while a step has the keys, and perhaps has stopped the member.
         uploaded = " || ".join(f"ssh {host} test -e /var/lib/pyetcd-apply/member" for host in HOSTS)
@@ -41,7 +41,7 @@ def test_only_one_run_works_at_a_time_and_a_killed_one_leaves_nothing(
     with without_downtime(admin):
         admin.run("pyetcd apply")
     admin.everywhere("grep MAX_BACKUPS=5 /etc/pyetcd.env; test ! -e /etc/pyetcd/previous.tar")
-    assert "is outdated" in admin.fail("pyetcd apply --dir ../../copy")
+    assert "is outdated" in admin.refusal("pyetcd apply --dir ../../copy")
 
 
 @on_both
@@ -55,7 +55,7 @@ def test_change_of_a_colleague_stays_when_the_folder_is_passed_back(
     shutil.copytree(admin.folder, colleague)
     with without_downtime(admin):
         admin.run(f"(cd {colleague}; echo {setting} >> shared.env; pyetcd apply)")
-        assert "--take-over" in admin.fail("pyetcd apply")
+        assert "--take-over" in admin.refusal()
         shutil.rmtree(admin.folder)
         shutil.copytree(colleague, admin.folder)
         assert "nothing to change" in admin.run("pyetcd apply")
@@ -70,7 +70,7 @@ def test_folder_is_shared_in_git(aged: Administrator) -> None:
     aged.run(f"cp *ca-key.pem root-password ../../clone; pyetcd init client billing; {commit}")
     aged.run(f"cd ../../clone; pyetcd apply; pyetcd init renew; pyetcd apply; {commit}")
     aged.run("PYETCDCTL_DIR=. pyetcdctl put color red; cd ../cluster/admin")
-    assert "is outdated" in aged.fail("pyetcd apply")
+    assert "is outdated" in aged.refusal()
     aged.run(f"{git} pull --no-rebase --no-edit ../../clone || true; pyetcd apply; {commit}")
     aged.run(commands(sections("users.md")["Change or reset root's password"]))
     aged.run("cd ../../clone; pyetcd init rebuild-folder 10.0.0.1; pyetcd apply")
@@ -94,7 +94,7 @@ def handing_over(admin: Administrator) -> Iterator[None]:
     # Only a new connection tests the application's certificate.
     with admin.writing(admin.home / APP, may_fail=False):
         assert admin.run(login.format(".")) == "red\n"
-        assert "authentication failed" in admin.fail(login.format(lost))
+        assert "authentication failed" in admin.refusal(login.format(lost), status=2)
         assert admitting(admin, lost / "client") == []
 
 
@@ -113,7 +113,7 @@ def test_old_folder_from_before_a_rotation_is_rebuilt(deployed: Administrator) -
     with handing_over(admin):
         shutil.copytree(old, admin.folder)
         forced = "pyetcd apply --take-over --allow-downtime --ignore-health"
-        assert "rebuild-folder" in admin.fail(forced)
+        assert "rebuild-folder" in admin.refusal(forced)
         admin.run(REBUILD)
         assert "nothing to change" in admin.run("pyetcd apply")
         assert admitting(admin, old / "client") == []

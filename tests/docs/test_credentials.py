@@ -80,13 +80,15 @@ def test_revoked_keys_of_a_client_a_member_and_the_administrator_are_locked_out(
     deployed: Administrator,
 ) -> None:
     admin, lost = deployed, deployed.home / "lost"
-    admin.run(f"pyetcd init client laptop\ncp -r .. {lost}")
+    admin.run(f"pyetcd init client laptop --prefix app/; pyetcd apply\ncp -r .. {lost}")
     pairs = {lost / "clients/laptop/client": "", lost / "admin/client": ""}
     assert [admitting(admin, pair) for pair in pairs] == [[*admin.members]] * 2
     pairs |= steal(admin, "node2")
     with without_restarts(admin), without_downtime(admin):
-        admin.run("for name in laptop admin node2; do pyetcd init revoke $name; done; pyetcd apply")
-    admin.run("pyetcd init client laptop")
+        admin.run("for name in laptop admin node2; do pyetcd init revoke $name; done")
+        admin.run("pyetcd init client laptop --prefix app/")
+        with admin.writing("../clients/laptop"):
+            admin.run("pyetcd apply")
     assert admitting(admin, admin.folder.parent / "clients/laptop/client") == [*admin.members]
     check_locked_out(admin, pairs)
     check_audited(admin, "TLS.RevokeCertificate")
@@ -121,7 +123,7 @@ def test_revocation_reaches_the_others_if_one_has_a_full_disk_or_keeps_crashing(
     with without_downtime(admin):
         admin.run("pyetcd init revoke tablet")
         with machines.full_disk(HOSTS[0]):
-            output = admin.fail("pyetcd apply")
+            output = admin.refusal()
             assert {*admitting(admin, tablet)} <= {"node1"}
         assert any("node1" in line for line in output.splitlines() if "accept" in line)
         admin.run("pyetcd apply")
@@ -129,7 +131,7 @@ def test_revocation_reaches_the_others_if_one_has_a_full_disk_or_keeps_crashing(
     with without_downtime(admin):
         admin.run("pyetcd init revoke phone")
         with crashing(admin, HOSTS[0]):
-            assert "node1" in admin.fail("pyetcd apply --timeout=20s").rpartition("pyetcd: ")[2]
+            assert "node1" in admin.refusal("pyetcd apply --timeout=20s").rpartition("pyetcd: ")[2]
             assert admitting(admin, phone) == []
         admin.run("pyetcd apply")
     assert admitting(admin, phone) == []
@@ -143,8 +145,8 @@ def test_old_copy_cannot_bring_back_retired_trust_after_an_uninstall(
     admin.run("pyetcd init rotate\npyetcd apply\npyetcd apply --finish-rotation")
     admin.run("pyetcd init client ann\ncp -a cluster older\npyetcd init revoke ann\npyetcd apply")
     admin.run("PYETCDCTL_DIR=cluster/admin pyetcdctl put color red\npyetcd apply --uninstall")
-    assert "which the member rejects" in admin.fail("pyetcd apply --dir oldest")
-    assert "accept revoked client certificates" in admin.fail("pyetcd apply --dir older")
+    assert "which the member rejects" in admin.refusal("pyetcd apply --dir oldest")
+    assert "accept revoked client certificates" in admin.refusal("pyetcd apply --dir older")
     assert "Plan:" in admin.run("pyetcd init rotate\npyetcd apply --dry-run")
     admin.run(f"pyetcd init --dir new a=10.0.0.1\n{apply} --dir new")
     assert "red" in admin.run("PYETCDCTL_DIR=new/admin pyetcdctl get color")

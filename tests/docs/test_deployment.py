@@ -78,6 +78,10 @@ def test_cluster_can_be_installed_without_apply(admin: Administrator, machines: 
     machines.boot(*HOSTS[1:])
     admin.run("\n".join([CLONE, *COMMANDS[:3], *BY_HAND, "cd cluster/admin", HEALTHY]))
     assert "nothing to change" in admin.run("pyetcd apply --source ../../clone")
+    admin.run(
+        "git -C ../../clone -c user.name=a -c user.email=a@b commit -q --allow-empty -m other"
+    )
+    assert admin.run("pyetcd apply --source ../../clone").count("compiling") == 3
 
 
 def check_script_installs_the_same_as_apply(admin: Administrator) -> None:

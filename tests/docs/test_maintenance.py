@@ -8,6 +8,7 @@ import pytest
 from tests.docs.administrator import HEALTHY, HOSTS, MEMBERS, Administrator
 from tests.docs.aging import QUOTA_MIB, disk_bytes
 from tests.docs.checks import (
+    check_cluster,
     check_locked_out,
     check_machines,
     check_secrets,
@@ -36,7 +37,7 @@ def test_setting_changes_and_members_restart_without_downtime(
     admin, setting = aged, TASKS["Change a setting"].replace("(not set)", f"{QUOTA_MIB}MiB")
     admin.run("cp shared.env ../good.env; echo ETCD_MAX_BACKUPS=many >> shared.env")
     with without_restarts(admin):
-        assert "invalid settings" in admin.fail("pyetcd apply")
+        assert "invalid settings" in admin.refusal()
     admin.run("cp ../good.env shared.env")
     machines.resize_disks(disk_bytes(1024))
     with without_downtime(admin):
@@ -50,19 +51,20 @@ def test_setting_changes_and_members_restart_without_downtime(
 
 @on_both
 def test_bad_setting_and_small_quota_are_reverted(deployed: Administrator) -> None:
-    def refusal(setting: str) -> str:
+    def revert(setting: str) -> str:
         with without_downtime(deployed):
             deployed.configure(setting)
-            output = deployed.fail("pyetcd apply")
+            output = deployed.refusal()
             deployed.run("sed -i '$d' shared.env")
+        assert "was reverted" in output
         return output
 
     # This passes validation, but the member cannot use that port.
-    output = refusal("ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:22")
+    output = revert("ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:22")
     assert "127.0.0.1:22" in output.partition("journal")[2]
     # Every member starts with this quota, but would reject all writes.
     deployed.run("for key in $(seq 15); do seq -s, 200000 | pyetcdctl put $key; done")
-    assert "quota" in refusal("ETCD_QUOTA_BACKEND_BYTES=16MiB").lower()
+    assert "% of the quota" in revert("ETCD_QUOTA_BACKEND_BYTES=16MiB")
 
 
 @contextmanager
@@ -102,7 +104,7 @@ def test_members_are_moved_and_replaced(aged: Administrator, machines: Machines)
     admin.on("10.0.0.3", "test ! -e /etc/pyetcd; ls /var/lib/pyetcd/node3.etcd/member")
     with without_downtime(admin):
         machines.destroy("10.0.0.1")
-        assert "cannot reach node1 (10.0.0.1)" in admin.fail("pyetcd apply")
+        assert "cannot reach node1 (10.0.0.1)" in admin.refusal()
         machines.boot("10.0.0.1")
         admin.run("pyetcd apply")
     with changing_only(admin, "node3"):
@@ -118,6 +120,8 @@ def test_jump_host_is_enough_and_each_machine_sees_one_login(
 ) -> None:
     admin, config, setting = deployed, machines.ssh_config, "ETCD_MAX_DAILY_BACKUPS=5"
     logins = "journalctl --sync; journalctl -u ssh | grep -c 'Accepted publickey'"
+    with admin.writing():
+        pass
     before, addresses = admin.everywhere(logins), " ".join(HOSTS)
     machines.boot("10.0.0.4")
     config.write_text(f"Host {addresses}\n  ProxyJump 10.0.0.4\n{config.read_text()}")
@@ -186,12 +190,13 @@ def test_members_with_lost_mounts_wait_for_them_or_for_the_flag(deployed: Admini
 
     with admin.writing():
         admin.run("pyetcdctl put color red")
-    assert "still has data on node1" in admin.fail("pyetcd apply --start-over")
+    assert "still has data on node1" in admin.refusal("pyetcd apply --start-over")
     start_without_volumes("mv $path $path.volume; install -d -o pyetcd $path")
-    assert "--start-over" in admin.fail("pyetcd apply")
+    assert "--start-over" in admin.refusal()
     with without_restarts(admin):
         for_each_volume("mount --bind $path.volume $path")
         admin.run("pyetcdctl health --wait; pyetcdctl get color | grep red")
+        check_cluster(admin)
     # The volumes become ordinary directories again, because `apply` would insist on the mounts.
     for_each_volume("systemctl stop pyetcd; umount $path; rm -r $path; mv $path.volume $path")
     admin.run("pyetcd apply")
@@ -232,8 +237,9 @@ def test_directories_and_owners_are_repaired_but_a_missing_volume_is_not_replace
         admin.on(host, f"until ls {backups}/*.db; do sleep 1; done")
 
     admin.on(deleted, "umount --lazy /var/volume")
-    assert "belongs on /var/volume, which is not mounted" in admin.fail("pyetcd apply")
+    assert "belongs on /var/volume, which is not mounted" in admin.refusal()
     assert admin.on(deleted, f"ls /var/volume; {mount}") == ""
+    assert "There is nothing to change." in admin.run("pyetcd apply")
     admin.configure("ETCD_BACKUP_DIR=/var/other")
     with without_downtime(admin):
         admin.run("pyetcd apply")
@@ -244,7 +250,7 @@ def test_mistyped_address_is_corrected_before_the_cluster_has_formed(
 ) -> None:
     machines.boot(*HOSTS[1:])
     admin.run(f"pyetcd init {MEMBERS.replace('10.0.0.3', '10.0.0.9')}")
-    assert "cannot reach node3" in admin.fail(f"pyetcd apply --source {machines.program()}")
+    assert "cannot reach node3" in admin.refusal(f"pyetcd apply --source {machines.program()}")
     for host in HOSTS[:2]:
         admin.on(host, "systemctl enable --now pyetcd")  # This returns once the member waits.
     admin.run("pyetcd init move node3=10.0.0.3\npyetcd apply")

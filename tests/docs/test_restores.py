@@ -31,7 +31,7 @@ def test_backups_are_restored_to_a_point_in_time_and_after_a_total_loss(
     admin.everywhere("ls /var/wal/*.wal /var/lib/pyetcd/*/set-aside/*/member/wal/*.wal")
     admin.run("pyetcdctl put color blue")
     admin.everywhere("systemctl stop pyetcd; rm -r /var/lib/pyetcd/*/member /var/wal/*")
-    assert "--restore" in admin.fail("pyetcd apply")
+    assert "--restore" in admin.refusal()
     admin.run(RESTORE)
     assert admin.run(GET) == "blue\n"
     # After a total loss, the administrator has only a copy of what the running members had saved.
@@ -45,7 +45,7 @@ def test_backups_are_restored_to_a_point_in_time_and_after_a_total_loss(
         shutil.move(machines.home(host) / "backups", admin.home / f"from {host}")
         machines.destroy(host)
     machines.boot(*HOSTS)
-    assert "no backups" in admin.fail(RESTORE)
+    assert "no backups" in admin.refusal(RESTORE)
     admin.run("pyetcd apply --restore ../../from*")
     assert admin.run(GET) == "yellow\n"
     with without_downtime(admin):
@@ -65,13 +65,13 @@ def test_single_member_is_changed_and_restored(admin: Administrator, machines: M
     admin.run("""echo 'ETCD_DATA_DIR="/var/my data"' >> shared.env""")
     assert "revision 1002\n" in admin.run("pyetcd apply --restore ../red.db --bump-revision 1000")
     admin.run("echo nonsense > ../bad.db")
-    output = admin.fail("pyetcd apply --restore ../bad.db")
+    output = admin.refusal("pyetcd apply --restore ../bad.db")
     assert "no member was stopped" in output
     assert "pyetcd-apply" not in output
     admin.run("pyetcdctl snapshot restore ../red.db --name a --data-dir ../data")
     admin.run("echo ETCD_DATA_DIR=relative >> shared.env; pyetcdctl put color green")
     admin.run("pyetcd apply --restore ../data\necho ETCD_MAX_BACKUPS=5 >> shared.env")
-    assert "--allow-downtime" in admin.fail("pyetcd apply")
+    assert "--allow-downtime" in admin.refusal()
     admin.run("pyetcd apply --allow-downtime")
     assert "red" in admin.run("pyetcdctl get color")
 
@@ -88,7 +88,7 @@ def test_planned_move_keeps_the_writes_that_the_backups_lack(deployed: Administr
     assert "cannot prove" not in output
     assert "green" in admin.run("pyetcdctl get color")
     admin.run("pyetcdctl snapshot save ../green.db\npyetcdctl put color blue")
-    output = admin.fail("pyetcd apply --restore ../green.db --bump-revision 0")
+    output = admin.refusal("pyetcd apply --restore ../green.db --bump-revision 0")
     assert "has later writes than the source" in output
     admin.run(f"{HEALTHY}\npyetcdctl snapshot save ../blue.db")
     assert "at revision 4" in admin.run("pyetcd apply --restore ../blue.db --bump-revision 0")

@@ -11,10 +11,13 @@ from scripts.harness.releases import PREVIOUS, RELEASES
 from tests.docs.administrator import HEALTHY, HOSTS, MEMBERS, Administrator, command_of
 from tests.docs.aging import FILL_HISTORY, assert_no_backup_was_evicted, deploy_aged
 from tests.docs.checks import (
+    check_locked_out,
     check_machines,
     check_release,
+    check_secrets,
     members_with,
     processes,
+    steal,
     without_downtime,
 )
 from tests.docs.machines import Machines, on_both, on_systemd
@@ -76,7 +79,9 @@ def test_documented_steps_move_the_previous_release_to_the_archive_and_back(
     dist.mkdir(parents=True)
     for version, source in ((VERSION, new), (f"{PREVIOUS_RELEASE}.0", old)):
         (dist / f"pyetcd-{version}+g1234abcd-linux-x86_64.tar.gz").symlink_to(source)
-    version = admin.everywhere("/opt/pyetcd/bin/pyetcd --version")[0].rpartition(": ")[2]
+    version = admin.everywhere(
+        "/opt/pyetcd/bin/pyetcd --version | sed -n 's/^pyetcd Version: //p'"
+    )[0]
     upgrade = UPGRADES["Upgrade"].replace(f"{PREVIOUS_RELEASE}.0 (compiled)", version)
     upgrade = replace_once(upgrade, "git -C ~/pyetcd pull\n", "")
     upgrade = replace_once(upgrade, "\npyetcdctl health\n", f"\n{HEALTHY}\n")
@@ -84,6 +89,30 @@ def test_documented_steps_move_the_previous_release_to_the_archive_and_back(
         with without_downtime(admin):
             check_samples(section, admin.run(f"HOME={admin.home}\n{commands(section)}"))
         check_release(admin, source)
+
+
+@on_both
+def test_folder_and_machines_of_the_previous_release_allow_every_task_after_an_upgrade(
+    admin: Administrator, machines: Machines
+) -> None:
+    """The other scenarios check each task in detail, but on a cluster that this release created."""
+    admin.deploy(machines.program(OLD), commit=OLD)
+    switch(admin, machines.program())
+    machines.boot("10.0.0.4")
+    stolen = steal(admin, "node1") | steal(admin, "node2")
+    with without_downtime(admin):
+        admin.run(
+            "pyetcd init rebuild-folder 10.0.0.1; pyetcd init renew; pyetcd init revoke node2"
+        )
+        admin.run(commands(sections("users.md")["Change or reset root's password"]))
+        admin.run("pyetcd init add node4=10.0.0.4; pyetcd init remove node1; pyetcd apply")
+    check_locked_out(admin, stolen)
+    with without_downtime(admin):
+        admin.run("pyetcd init move node3=10.0.0.1; pyetcd apply; pyetcd init rotate; pyetcd apply")
+        admin.deliver()
+        admin.run("pyetcd apply --finish-rotation")
+    admin.run("pyetcd apply --uninstall")
+    check_secrets(admin, [])
 
 
 @on_systemd
@@ -115,7 +144,7 @@ def test_member_that_does_not_come_back_is_reverted(
     release(admin.home / "bad.tar", '[ "$*" != "-m pyetcd" ] || { echo it crashed; exit 1; }')
     admin.configure("ETCD_MAX_BACKUPS=5")
     with admin.writing():
-        output = admin.fail("pyetcd apply --source ../../bad.tar")
+        output = admin.refusal("pyetcd apply --source ../../bad.tar")
     assert "it crashed" in output
     assert REVERTED in output
     assert len({*processes(admin)} & {*before}) == 2
@@ -142,7 +171,7 @@ def test_cluster_of_release_1_4_is_adopted_with_its_edits(
     with admin.writing():
         admin.run("pyetcd apply")
         assert "There is nothing to change." in admin.run("pyetcd apply --dry-run")
-        assert REVERTED in admin.fail("pyetcd apply --source ../../bad.tar")
+        assert REVERTED in admin.refusal("pyetcd apply --source ../../bad.tar")
         check_release(admin, old)
         for source in (machines.program(), old):
             admin.run(f"pyetcd apply --source {source}")

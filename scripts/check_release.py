@@ -38,6 +38,11 @@ class Step(NamedTuple):
     recheck: str = ""
 
 
+def _without_pages(folder: str) -> tuple[str, ...]:
+    # Beside a single folder, the shorter pattern `:!*.md` makes git exclude every file.
+    return folder, f":!{folder}/*.md"
+
+
 _MANUAL: Final = ("docs/pictures", "*.md")
 # Every installation reads this page, so it counts as code.
 _PACKAGED: Final = ("README.md",)
@@ -77,7 +82,7 @@ STEPS: Final = (
         "test-machines",
         "make test-machines",
         _OPTIONAL,
-        ("tests/docs", ":!*.md"),
+        _without_pages("tests/docs"),
         "make test-machines",
     ),
     Step(
@@ -88,13 +93,15 @@ STEPS: Final = (
     ),
     Step("test-containers", "make test-containers", _OPTIONAL, ("tests/deploy/containers",)),
     Step("mutation-test", "make mutation-test", (*_MANUAL, ".ci")),
-    Step("client-faults", _CLIENTS.format("--jobs 3"), _WITHOUT_TESTS, (*_COMPARISON, ":!*.md")),
+    Step(
+        "client-faults", _CLIENTS.format("--jobs 3"), _WITHOUT_TESTS, _without_pages(*_COMPARISON)
+    ),
     # With TLS, three trials at a time would starve the clients on two cores.
     Step(
         "client-faults-tls",
         _CLIENTS.format("--jobs 2 --secure"),
         _WITHOUT_TESTS,
-        (*_COMPARISON, ":!*.md"),
+        _without_pages(*_COMPARISON),
     ),
 )
 

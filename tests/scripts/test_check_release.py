@@ -22,6 +22,7 @@ CHEAP = (
 )
 
 TESTS = ["ci", "test-extended", "test-archive"]
+COMPARISONS = ["client-faults", "client-faults-tls"]
 RIGS = ["test-machines", "test-kubernetes", "test-containers"]
 MARKERS = ["systemd", "kubernetes", "containers"]
 RECHECKED = [
@@ -143,6 +144,9 @@ def test_variables_of_the_caller_cannot_narrow_a_step(monkeypatch):
         ("README.md", ["ci", "test-extended"]),
         ("docs/other-setups/kubernetes.md", ["test-kubernetes"]),
         ("deploy/chart/new.yaml", ["ci", "test-extended", "test-kubernetes", "mutation-test"]),
+        ("scripts/bench/client_faults/new.py", [*TESTS, "mutation-test", *COMPARISONS]),
+        ("scripts/bench/client_faults/results.md", []),
+        ("tests/docs/new.md", []),
         ("tests/raft/test_new.py", [*TESTS, "mutation-test"]),
         ("tests/docs/test_new.py", [*TESTS, "test-machines", "mutation-test"]),
         ("tests/deploy/containers/test_new.py", [*TESTS, "test-containers", "mutation-test"]),
@@ -189,5 +193,5 @@ def test_real_steps_without_a_recheck_name_the_pages_of_their_tests():
 def test_real_steps_name_targets_that_exist():
     rules = (ROOT / "Makefile").read_text()
     for step in STEPS:
-        for target in re.match(r"make ([a-z -]+)", step.command)[1].split():
+        for target in re.search(r"make ([a-z -]+)", step.command)[1].split():
             assert f"\n{target}:" in rules

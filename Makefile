@@ -80,7 +80,8 @@ Parts of the four commands
   test-pure          the tests without the C extensions of the dependencies
   test-conda         the tests on the compiled modules, with the newest Python and dependencies
   test-imitated-mac  the quick tests with the limits of macOS, as root
-  test-extended      what CI leaves out; test-extended-suite runs only its tests with that marker
+  test-extended      what CI leaves out
+  test-extended-suite  its part that runs the tests with the marker "extended"
 
 Simulations and faults (tests/faults.md)
   sim                run all simulators for five minutes; SEED=8812 replays one run of raft

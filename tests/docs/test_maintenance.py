@@ -228,21 +228,23 @@ def test_directories_and_owners_are_repaired_but_a_missing_volume_is_not_replace
     admin.on(foreign, "systemctl restart pyetcd")
 
     admin.on(deleted, f"rm -r {backups}")
-    admin.on(recreated, f"rm -r {backups}; install -d -o pyetcd {backups}")
     with without_downtime(admin):
-        output = admin.run("pyetcd apply")
-    assert f"({deleted}): create the missing {backups}; restart" in output
-    assert f"({recreated}): make {backups} writable for the service; restart" in output
-    for host in deleted, recreated:
-        admin.on(host, f"until ls {backups}/*.db; do sleep 1; done")
+        assert f"({deleted}): create the missing {backups}; restart" in admin.run("pyetcd apply")
+    admin.on(deleted, f"until ls {backups}/*.db; do sleep 1; done")
 
     admin.on(deleted, "umount --lazy /var/volume")
     assert "belongs on /var/volume, which is not mounted" in admin.refusal()
     assert admin.on(deleted, f"ls /var/volume; {mount}") == ""
     assert "There is nothing to change." in admin.run("pyetcd apply")
+
+    # On the stand-ins, a mounted volume is writable for the service in any case.
     admin.configure("ETCD_BACKUP_DIR=/var/other")
     with without_downtime(admin):
         admin.run("pyetcd apply")
+        admin.on(recreated, "rm -r /var/other; install -d -o pyetcd /var/other")
+        output = admin.run("pyetcd apply")
+    assert f"({recreated}): make /var/other writable for the service; restart" in output
+    admin.on(recreated, "until ls /var/other/*.db; do sleep 1; done")
 
 
 def test_mistyped_address_is_corrected_before_the_cluster_has_formed(

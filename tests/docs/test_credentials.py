@@ -35,10 +35,10 @@ def test_new_password_client_and_balancer_reach_every_member(deployed: Administr
     admin, name = deployed, "etcd.example.com"
     with without_restarts(admin), without_downtime(admin):
         admin.run(commands(sections("users.md")["Change or reset root's password"]))
+        password = (admin.folder / "root-password").read_text().strip()
+        assert admin.everywhere("cat /etc/pyetcd/root-password") == [password] * 3
         admin.run(f"pyetcd init client billing --prefix billing/; pyetcd init balancer {name}")
         admin.run("pyetcd apply")
-    password = (admin.folder / "root-password").read_text().strip()
-    assert admin.everywhere("cat /etc/pyetcd/root-password") == [password] * 3
     admin.run("cd ../clients/billing; pyetcdctl put billing/total 1")
     assert "permission denied" in admin.fail(f"pyetcdctl get {APP}/key")
     for host in HOSTS:
@@ -89,7 +89,12 @@ def test_revoked_keys_of_a_client_a_member_and_the_administrator_are_locked_out(
         admin.run("pyetcd init client laptop --prefix app/")
         with admin.writing("../clients/laptop"):
             admin.run("pyetcd apply")
-    assert admitting(admin, admin.folder.parent / "clients/laptop/client") == [*admin.members]
+    laptop = admin.folder.parent / "clients/laptop"
+    assert admitting(admin, laptop / "client") == [*admin.members]
+    # A certificate that is issued after the revocation has been applied needs no further `apply`.
+    pairs[shutil.copytree(laptop, admin.home / "lost-again") / "client"] = ""
+    admin.run("pyetcd init revoke laptop; pyetcd apply; pyetcd init client laptop --prefix app/")
+    assert admitting(admin, laptop / "client") == [*admin.members]
     check_locked_out(admin, pairs)
     check_audited(admin, "TLS.RevokeCertificate")
     admin.run(HEALTHY)

@@ -48,6 +48,7 @@ def test_backups_are_restored_to_a_point_in_time_and_after_a_total_loss(
     assert "no backups" in admin.refusal(RESTORE)
     admin.run("pyetcd apply --restore ../../from*")
     assert admin.run(GET) == "yellow\n"
+    check_machines(admin)
     with without_downtime(admin):
         machines.destroy("10.0.0.3")
         machines.boot("10.0.0.3")

@@ -40,6 +40,14 @@ def switch(admin: Administrator, source: Path) -> str:
     return output
 
 
+def restore_earlier_time(admin: Administrator) -> None:
+    """Undo one new write with a restore, and check that all others remain."""
+    moment = admin.run("sleep 3; date +%s; sleep 3").strip()
+    admin.run(f"pyetcdctl put color red; pyetcd apply --restore --at @{moment}")
+    assert admin.run(GET) == ""
+    check_machines(admin)
+
+
 @on_both
 def test_aged_cluster_keeps_its_data_and_edits_through_upgrade_rollback_and_restores(
     admin: Administrator, machines: Machines
@@ -98,12 +106,15 @@ def test_folder_and_machines_of_the_previous_release_allow_every_task_after_an_u
     """The other scenarios check each task in detail, but on a cluster that this release created."""
     admin.deploy(machines.program(OLD), commit=OLD)
     switch(admin, machines.program())
+    admin.configure("ETCD_MAX_BACKUPS=many")
+    assert "invalid settings" in admin.refusal()
+    admin.run("sed -i '$d' shared.env")
+    # The previous release has saved the full backup, and this one the end of the log.
+    restore_earlier_time(admin)
     machines.boot("10.0.0.4")
     stolen = steal(admin, "node1") | steal(admin, "node2")
     with without_downtime(admin):
-        admin.run(
-            "pyetcd init rebuild-folder 10.0.0.1; pyetcd init renew; pyetcd init revoke node2"
-        )
+        admin.run("pyetcd init renew; pyetcd init revoke node2")
         admin.run(commands(sections("users.md")["Change or reset root's password"]))
         admin.run("pyetcd init add node4=10.0.0.4; pyetcd init remove node1; pyetcd apply")
     check_locked_out(admin, stolen)
@@ -111,7 +122,7 @@ def test_folder_and_machines_of_the_previous_release_allow_every_task_after_an_u
         admin.run("pyetcd init move node3=10.0.0.1; pyetcd apply; pyetcd init rotate; pyetcd apply")
         admin.deliver()
         admin.run("pyetcd apply --finish-rotation")
-    admin.run("pyetcd apply --uninstall")
+    admin.run("pyetcd init rebuild-folder 10.0.0.1; pyetcd apply --uninstall")
     check_secrets(admin, [])
 
 
@@ -130,10 +141,7 @@ def test_archive_is_deployed_replaced_and_restored_without_python(
         admin.on(host, "rm -r /usr/bin/python3* /usr/lib/python3*")
     admin.deploy(first)
     switch(admin, pack(root, unpacked))
-    moment = admin.run("sleep 3; date +%s; sleep 3").strip()
-    admin.run(f"pyetcdctl put color red; pyetcd apply --restore --at @{moment}")
-    assert admin.run(GET) == ""
-    check_machines(admin)
+    restore_earlier_time(admin)
     switch(admin, first)
 
 

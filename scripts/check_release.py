@@ -78,12 +78,9 @@ STEPS: Final = (
         (),
         "make test-archive",
     ),
-    Step(
-        "test-machines",
-        "make test-machines",
-        _OPTIONAL,
-        _without_pages("tests/docs"),
-        "make test-machines",
+    *(
+        Step(name, f"make {name}", _OPTIONAL, _without_pages("tests/docs"), f"make {name}")
+        for name in ("test-stand-ins", "test-machines")
     ),
     Step(
         "test-kubernetes",

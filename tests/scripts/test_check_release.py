@@ -23,7 +23,8 @@ CHEAP = (
 
 TESTS = ["ci", "test-extended", "test-archive"]
 COMPARISONS = ["client-faults", "client-faults-tls"]
-RIGS = ["test-machines", "test-kubernetes", "test-containers"]
+DEPLOYMENTS = ["test-stand-ins", "test-machines"]
+RIGS = [*DEPLOYMENTS, "test-kubernetes", "test-containers"]
 MARKERS = ["systemd", "kubernetes", "containers"]
 RECHECKED = [
     CHEAP[1]._replace(unread=("*.md",), recheck='printf "$CHANGED_PAGES" >>build/ran; . build/b.sh')
@@ -148,7 +149,7 @@ def test_variables_of_the_caller_cannot_narrow_a_step(monkeypatch):
         ("scripts/bench/client_faults/results.md", []),
         ("tests/docs/new.md", []),
         ("tests/raft/test_new.py", [*TESTS, "mutation-test"]),
-        ("tests/docs/test_new.py", [*TESTS, "test-machines", "mutation-test"]),
+        ("tests/docs/test_new.py", [*TESTS, *DEPLOYMENTS, "mutation-test"]),
         ("tests/deploy/containers/test_new.py", [*TESTS, "test-containers", "mutation-test"]),
         ("tests/deploy/kubernetes/test_new.py", [*TESTS, "test-kubernetes", "mutation-test"]),
         ("tests/deploy/containers/new.py", [*TESTS, *RIGS, "mutation-test"]),
@@ -170,10 +171,10 @@ def test_page_is_checked_again_by_the_real_steps_that_may_read_it(capsys):
     commit({"docs/new.md": "1"})
     main([], steps)
     repeated = re.findall(r"Running (\S+) for docs/new.md;", capsys.readouterr().out)
-    assert repeated == [*TESTS, "test-machines"]
+    assert repeated == [*TESTS, *DEPLOYMENTS]
 
 
-@pytest.mark.parametrize(("name", "marker"), [*zip(RIGS, MARKERS, strict=True)])
+@pytest.mark.parametrize(("name", "marker"), [*zip(RIGS[1:], MARKERS, strict=True)])
 def test_real_steps_read_the_tests_with_their_marker(name, marker):
     (step,) = (step for step in STEPS if step.name == name)
     for path in (ROOT / "tests").rglob("*.py"):
@@ -195,3 +196,10 @@ def test_real_steps_name_targets_that_exist():
     for step in STEPS:
         for target in re.search(r"make ([a-z -]+)", step.command)[1].split():
             assert f"\n{target}:" in rules
+
+
+def test_real_steps_include_every_suite_of_the_nightly_workflow():
+    workflow = (ROOT / ".github/workflows/nightly.yml").read_text()
+    suites = {*re.findall(r"(?:- |make )(test-[a-z-]+)", workflow)}
+    assert len(suites) > 1
+    assert suites <= {step.name for step in STEPS}

@@ -1,4 +1,4 @@
-"""The linters reject clocks and randomness in any new file of a deterministic folder."""
+"""The linters reject clocks and randomness in deterministic modules, including new ones."""
 
 import shutil
 import subprocess
@@ -9,6 +9,11 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 FOLDERS = ("pyetcd/v3/machine", "pyetcd/v3/store", "pyetcd/v2/store", "raft/consensus")
+# Their folders also have modules that do I/O, so the contract must name each of them.
+FILES = (
+    *("pyetcd/server/apply", "pyetcd/server/commands", "pyetcd/server/expiration_queue"),
+    *("pyetcd/v2/commands", "raft/runtime/driver"),
+)
 
 
 def run(tool: str, *arguments: str, cwd: Path) -> str:
@@ -26,9 +31,10 @@ def test_import_linter_rejects_modules_with_clocks_or_randomness(tmp_path: Path)
         shutil.copytree(ROOT / package, tmp_path / package, ignore=ignored)
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
     modules = ("time", "datetime", "random", "os", "secrets", "uuid")
-    for folder in FOLDERS:
-        (tmp_path / folder / "new.py").write_text(f"import {', '.join(modules)}\n")
+    files = [*FILES, *(f"{folder}/new" for folder in FOLDERS)]
+    for file in files:
+        (tmp_path / f"{file}.py").write_text(f"import {', '.join(modules)}\n")
     report = run("lint-imports", "--no-cache", cwd=tmp_path)
-    for folder in FOLDERS:
+    for file in files:
         for module in modules:
-            assert f"{folder.replace('/', '.')}.new -> {module} " in report
+            assert f"{file.replace('/', '.')} -> {module} " in report

@@ -61,8 +61,9 @@ class Executable(OtherProcess):
         # later. The environment matters because etcd also reads flags from it.
         self._working_directory = Path.cwd()
         self._variables = dict(os.environ)
-        # A test must not write to a real cluster's backups, or restore them.
-        for variable in ("ETCD_BACKUP_DIR", "ETCD_IF_BACKUPS_EXIST"):
+        # A test must not write to a real cluster's backups, or restore them. A configuration file
+        # could name them too, and would replace the flags above.
+        for variable in ("ETCD_BACKUP_DIR", "ETCD_IF_BACKUPS_EXIST", "ETCD_CONFIG_FILE"):
             self._variables.pop(variable, None)
         self._process: subprocess.Popen[bytes] | None = None
 

@@ -63,7 +63,9 @@ def writer(transport: str, server: Server) -> Iterator[Callable[[str, str], obje
 
 def test_executable_inherits_its_settings_but_no_backup_location(tmp_path, monkeypatch):
     monkeypatch.setenv("ETCD_WAL_DIR", str(tmp_path / "wal"))
-    # Either of these would keep the server from starting.
+    # Each of these would keep the server from starting.
+    (tmp_path / "etcd.yaml").write_text("backup-dir: ftp://backups")
+    monkeypatch.setenv("ETCD_CONFIG_FILE", str(tmp_path / "etcd.yaml"))
     monkeypatch.setenv("ETCD_BACKUP_DIR", "ftp://backups")
     monkeypatch.setenv("ETCD_IF_BACKUPS_EXIST", "restore")
     with Server(command=PYETCD) as server:

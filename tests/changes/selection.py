@@ -10,6 +10,7 @@ _ELSEWHERE = {
     "raft/objects": "tests/locks",
     "pyetcd/client/v2": "tests/locks",
     "pyetcd/client/v3": "tests/locks",
+    "pyetcd/client/v3/mirror.py": "tests/pyetcd/client/v3/settings",
     "pyetcd/client/etcd3": "tests/clients/etcd3",
     "pyetcd/v2": "tests/pyetcd/v2/api",
     "pyetcd/v3": "tests/pyetcd/v3/services",

@@ -44,6 +44,7 @@ PROJECT = {
         ("raft/README.md", "raft/test_codec.py", False),
         ("pyetcd/v3/machine/permissions.py", "pyetcd/v3/services/test_access.py", True),
         ("raft/objects/lock.py", "locks/test_contract.py", True),
+        ("pyetcd/client/v3/mirror.py", "pyetcd/client/v3/settings/test_live.py", True),
         ("pyetcd/ui/static/new.js", "ui/test_demonstration.py", True),
         ("tests/raft/test_codec.py", "raft/test_codec.py", True),
         ("tests/raft/test_codec.py", "raft/test_objects.py", False),

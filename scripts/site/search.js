@@ -34,7 +34,8 @@ function isOffTopic(section, query) {
 
 /** Returns the priority of a section, which counts for more than any difference in score. */
 function priority(section, query) {
-  const isPhrase = query.includes(" ");
+  // The index splits names at their underscores.
+  const isPhrase = /[ _]/.test(query);
   const isNamed = words(section.title) === query;
   const hasPhrase = (text) => isPhrase && ` ${words(text)}`.includes(` ${query}`);
   // Single words, such as "Snapshots" or the method `lock`, are headings on all kinds of pages.

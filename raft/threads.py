@@ -5,11 +5,11 @@ returns, although the program's other threads may run for months afterwards.
 """
 
 import asyncio
+import queue
 import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
-from queue import SimpleQueue
 from typing import Any, TypeVar, TypeVarTuple
 
 T = TypeVar("T")
@@ -20,7 +20,8 @@ class WorkerThread(Executor):
     """Runs jobs one after another in a daemon thread, which starts with the first job."""
 
     def __init__(self, name: str) -> None:
-        self._jobs: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
+        # gevent may replace both classes after the import, and its threads need its own queue.
+        self._jobs: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
         self._thread = threading.Thread(target=self._work, name=name, daemon=True)
         self._is_started = False
 

@@ -116,7 +116,6 @@ def test_fixtures_work_if_gevent_patches_in_conftest(pytester: pytest.Pytester) 
     assert (result.ret, result.errlines) == (0, [])
 
 
-@pytest.mark.extended
 def test_fixtures_work_if_gevent_patches_while_the_server_runs(pytester: pytest.Pytester) -> None:
     first = """
 @pytest.mark.filterwarnings("ignore:Monkey-patching")

@@ -155,7 +155,7 @@ def test_cluster_is_restored_from_its_backups_from_copies_and_from_etcd(
 ) -> None:
     etcd = shutil.which("etcd") or pytest.skip("etcd is not installed")
     deploy(admin)
-    admin.run("pyetcdctl put size large\npyetcdctl user add app --no-password")
+    admin.run("pyetcdctl put size large")
     follow(admin, RESTORE)
     admin.run(HEALTHY)
     follow(admin, BACKUPS["Copy the backups off the machines"])

@@ -40,7 +40,11 @@ class _Selection:
         name = collection_path.relative_to(config.rootpath).as_posix()
         return None if _overlaps(name, self._readers) else True
 
-    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+    def pytest_collection_modifyitems(
+        self, config: pytest.Config, items: list[pytest.Item]
+    ) -> None:
+        others = [item for item in items if not _overlaps(item.nodeid, self._readers)]
+        config.hook.pytest_deselected(items=others)
         items[:] = [item for item in items if _overlaps(item.nodeid, self._readers)]
         del os.environ["CHANGED_PAGES"]  # Some tests run pytest themselves.
 

@@ -61,17 +61,21 @@ def test_users_of_a_module_that_reads_the_page_are_readers(tmp_path, use):
     assert find_readers(tmp_path, "docs/tls.md") == {"tests/test_user.py", "tests/folder"}
 
 
-def run_pytest(root: Path, files: dict[str, str], pages: str = "") -> tuple[int, set[str]]:
-    """Return the exit code, and the tests that have failed."""
+def complete_pytest(root: Path, files: dict[str, str], pages: str) -> subprocess.CompletedProcess:
     write(root, {"pytest.ini": "", "docs/tls.md": "", **files})
     variables = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    done = subprocess.run(
+    return subprocess.run(
         [sys.executable, "-m", "pytest", "-ptests.changes.pages", "--rootdir", root],
         env=os.environ | variables | {"CHANGED_PAGES": pages},
         cwd=root,
         capture_output=True,
         text=True,
     )
+
+
+def run_pytest(root: Path, files: dict[str, str], pages: str = "") -> tuple[int, set[str]]:
+    """Return the exit code, and the tests that have failed."""
+    done = complete_pytest(root, files, pages)
     return done.returncode, {*re.findall(r"(?m)^(?:FAILED|ERROR) tests/(\S+)", done.stdout)}
 
 
@@ -86,6 +90,12 @@ def test_only_the_readers_of_the_changed_pages_run(tmp_path):
     }
     failed = {"test_a.py::test_i", "folder/test_c.py::test_it", "docs/test_site.py::test_it"}
     assert run_pytest(tmp_path, files, "docs/tls.md docs/users.md") == (1, failed)
+
+
+@pytest.mark.slow
+def test_tests_that_are_left_out_count_as_deselected(tmp_path):
+    files = {"tests/test_a.py": f"def test_i(): assert 'tls.md'\n{FAILS}"}
+    assert "1 deselected / 1 selected" in complete_pytest(tmp_path, files, "docs/tls.md").stdout
 
 
 @pytest.mark.slow

@@ -66,7 +66,7 @@ The four commands for a change (CONTRIBUTING.md)
 Everyday work
   run                start a cluster of three; COMPILED=1 compiles it first
   fix                format the code
-  setup              install the git hooks
+  setup              install pyetcd and the tools into .venv, and the git hooks
 
 The cluster of `make run`
   kill               kill a member: MEMBER=infra0
@@ -126,7 +126,7 @@ Steps of the release workflow, which write to dist (RELEASING.md)
 Builds and tools
   wheel              compile pyetcd into build/wheel
   archive            build the Linux archive in dist, which brings its own Python
-  venv               create .venv
+  venv               create an empty .venv
   etcd               build etcd 3.7 for the extended tests
   helm               install Helm for the tests of the chart
   seaweedfs          install an S3 server for the tests of backups

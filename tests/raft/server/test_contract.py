@@ -3,6 +3,7 @@
 import asyncio
 import json
 import logging
+import sys
 import tracemalloc
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -180,7 +181,9 @@ def test_large_initial_state_is_not_kept_in_memory_but_can_be_restored(tmp_path:
         assert tracemalloc.get_traced_memory()[1] < 3_000_000
     finally:
         tracemalloc.stop()
-    assert list(tmp_path.iterdir()) == []
+    assert not (tmp_path / "new").exists()
+    if sys.platform != "win32":  # There, a temporary file keeps its name until it is closed.
+        assert list(tmp_path.iterdir()) == []
     for count in (1, 2):
         application.total = 5
         runner.end()

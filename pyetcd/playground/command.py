@@ -92,11 +92,17 @@ def main(arguments: Sequence[str]) -> int:
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="pyetcd playground")
-    parser.add_argument("command", choices=COMMANDS, nargs="?")
-    parser.add_argument("member", choices=NAMES, nargs="?")
+    positionals = {"command": COMMANDS, "member": NAMES}
+    for name, choices in positionals.items():
+        parser.add_argument(name, metavar=f"{{{','.join(choices)}}}", nargs="?")
     parser.add_argument("--base-port", type=int, metavar="PORT")
     parser.add_argument("--from-make", action="store_true", help=argparse.SUPPRESS)
     parsed = parser.parse_intermixed_args(arguments)
+    # argparse would check the choices first, and so blame the value of a mistyped flag.
+    for name, choices in positionals.items():
+        if (value := getattr(parsed, name)) not in (None, *choices):
+            listed = ", ".join(map(repr, choices))
+            parser.error(f"argument {name}: invalid choice: {value!r} (choose from {listed})")
     if parsed.command and not parsed.member:
         parser.error(f"name a member, as in: {parsed.command} {NAMES[0]}")
     if parsed.base_port is not None and parsed.base_port not in BASE_PORTS:

@@ -13,11 +13,18 @@ def empty_directory(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("argument", "message"), [("kill", "name a member"), ("--base-port=63534", "and 63533")]
+    ("arguments", "message"),
+    [
+        ("kill", "name a member"),
+        ("kil infra0", "argument command: invalid choice: 'kil' (choose from 'kill', "),
+        ("kill infra3", "argument member: invalid choice: 'infra3' (choose from 'infra0', "),
+        ("--base-port=63534", "and 63533"),
+        ("--base-prot 3000", "unrecognized arguments: --base-prot"),
+    ],
 )
-def test_invalid_arguments_are_explained(argument, message, capsys):
+def test_invalid_arguments_are_explained(arguments, message, capsys):
     with pytest.raises(SystemExit):
-        main([argument])
+        main(arguments.split())
     assert message in capsys.readouterr().err
 
 

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Generic
+from typing import Any, Final, Generic
 
 from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import Attempt, Closed, Symptom
@@ -28,6 +28,9 @@ from pyetcd.client.transport import (
     OnHeader,
     split_url,
 )
+
+# Windows' clock advances only 64 times a second, so a timeout can seem to end this much too early.
+_CLOCK_TICK_SECONDS: Final = 0.016
 
 
 class ProgressLimit:
@@ -227,7 +230,7 @@ class Pool(ABC, Generic[S]):
         if self.is_closed:
             return Closed()
         if isinstance(error, TimeoutError):
-            if self._ends_at and time.monotonic() >= self._ends_at:
+            if self._ends_at and time.monotonic() + _CLOCK_TICK_SECONDS >= self._ends_at:
                 return TimeoutError()
             reason = f"client: endpoint {endpoint} exceeded header timeout"
             kind = NoSignOfLife if is_silent else NoAnswer

@@ -102,6 +102,15 @@ async def test_total_limit_also_applies_to_slow_responses_and_long_polls(waits):
     assert now() - started_at == pytest.approx(7)
 
 
+@pytest.mark.parametrize(("seconds_left", "expected"), [(1 / 64, TimeoutError), (0.1, NoAnswer)])
+@virtual
+async def test_total_limit_has_passed_if_a_coarse_timer_fires_a_tick_early(seconds_left, expected):
+    pool = SlowPool()
+    pool.limit(7)
+    await asyncio.sleep(7 - seconds_left)
+    assert type(pool.failure(URL, TimeoutError(), unsent=False, is_silent=False)) is expected
+
+
 @virtual
 async def test_stream_relies_on_tcp_keepalive_instead_of_a_timeout():
     pool = SlowPool(HEAD, b"a\n")

@@ -40,6 +40,7 @@ NODE := build/node/installed.stamp
 HELM := build/helm/installed.stamp
 LINTERS := build/linters/installed.stamp
 RELEASE_TOOLS := .venv/release.stamp
+DEBIAN_PACKAGES := build/debian-packages.stamp
 ARCHIVE := build/archive/built.stamp
 ARCHIVE_COPY := build/archive/tests/installed.stamp
 PYTHON_ETCD3 := build/python-etcd3/installed.stamp
@@ -297,7 +298,7 @@ check: lint
 	$(BIN)/python -m tests.changes $(if $(SINCE),--since $(SINCE)) -q $(PARALLEL) --hypothesis-profile=ci
 
 # STEPS='sim ci' runs only these steps. See RELEASING.md.
-check-release: $(RUNTIME)
+check-release: $(RUNTIME) $(DEBIAN_PACKAGES)
 	@$(BIN)/python -m scripts.check_release $(if $(STEPS),--steps $(STEPS))
 
 lint: $(TOOLS)
@@ -494,6 +495,11 @@ $(SITE): $(RUNTIME)
 $(RELEASE_TOOLS): $(RUNTIME)
 	@$(BIN)/python $(PIP_TOOLS) --editable '.[release]'
 	@touch $@
+
+# Those of CI, and the ones that only the release checks need
+$(DEBIAN_PACKAGES): $(wildcard .ci/install)
+	.ci/install age debootstrap e2fsprogs systemd
+	@mkdir -p $(@D) && touch $@
 
 $(LINTERS):
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(@D) --channel conda-forge actionlint=1.7.12 zizmor=1.23.1

@@ -45,6 +45,12 @@ def test_push_runs_every_step_of_ci():
     assert targets("push.yml") == steps
 
 
+def test_release_check_installs_the_packages_that_the_workflows_need():
+    action = (ROOT / ".github/actions/prepare/action.yml").read_text()
+    (installation,) = re.findall(r"\.ci/install(?: [a-z0-9-]+)+", action)
+    assert installation in make("--dry-run", "--always-make", "check-release").stdout
+
+
 def test_only_approved_jobs_can_write():
     assert all(workflow["permissions"] == {"contents": "read"} for workflow in WORKFLOWS.values())
     writers = [

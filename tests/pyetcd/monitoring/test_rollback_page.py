@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from pyetcd.monitoring import rollback
 from pyetcd.monitoring.rollback import RollbackPage
 from pyetcd.server.used_feature import UsedFeature
 from pyetcd.version import PREVIOUS_COMMAND_VERSION, VERSION
@@ -36,6 +37,18 @@ def test_version_of_a_peer_is_shown_only_while_it_is_connected(introduction, is_
     server = FakeServer()
     server.transport = Mock(introduction=lambda _: introduction, hears=lambda _: is_heard)
     assert [member["version"] for member in page(server)["members"]] == [VERSION, version]
+
+
+@pytest.mark.parametrize(
+    ("peer", "target"),
+    [("1.9.0", "1.9"), ("1.10.1", "1.9"), ("1.11.0", "1.10"), ("2.0.0", "1.10")],
+)
+def test_only_a_peer_of_a_later_release_changes_the_target(peer, target, monkeypatch):
+    monkeypatch.setattr(rollback, "VERSION", "1.10.0")
+    monkeypatch.setattr(rollback, "PREVIOUS_RELEASE", "1.9")
+    server = FakeServer()
+    server.transport = Mock(introduction=lambda _: peer, hears=lambda _: True)
+    assert page(server)["release"] == target
 
 
 def test_status_is_unknown_if_no_quorum_confirms_the_read_in_time():

@@ -22,10 +22,12 @@ def test_readme_commands_print_the_documented_output(laptop_reader: Reader) -> N
     page = page.replace(". .venv/bin/activate\n", "")
     page = re.sub(r"\nmake (kill|start) MEMBER=", r"\npyetcd playground \1 ", page)
     laptop_reader.read(page, alone=True)
-    laptop_reader.read(shell("pyetcd playground kill infra0"))
+    # The cache would hide that the example cannot reach another member.
+    laptop_reader.read(shell("pyetcd playground kill infra0; rm -f settings-cache.json"))
     example = next(block.text for block in blocks(page) if block.language == "python")
     laptop_reader.read(f"```python\n{example}```\n", alone=True)
-    laptop_reader.read(f"Press Ctrl-C in terminal 1\n{members}")
+    laptop_reader.read(f"Press Ctrl-C in terminal 1\n```python\n{example}```\n", alone=True)
+    laptop_reader.read(members)
     stop = re.search("Stop them with `(.*?)`", members)[1]
     laptop_reader.read(shell(f"{stop}; wait"))
 

@@ -76,7 +76,8 @@ def test_documented_steps_deploy_a_secure_cluster_from_the_archive_that_can_grow
 @pytest.mark.extended
 def test_cluster_can_be_installed_without_apply(admin: Administrator, machines: Machines) -> None:
     machines.boot(*HOSTS[1:])
-    admin.run("\n".join([CLONE, *COMMANDS[:3], *BY_HAND, "cd cluster/admin", HEALTHY]))
+    pack = "git archive -o ../cluster/pyetcd.tar.gz HEAD"
+    admin.run("\n".join([CLONE, *COMMANDS[:3], pack, *BY_HAND[1:], "cd cluster/admin", HEALTHY]))
     assert "nothing to change" in admin.run("pyetcd apply --source ../../clone")
     admin.run(
         "git -C ../../clone -c user.name=a -c user.email=a@b commit -q --allow-empty -m other"
@@ -85,8 +86,7 @@ def test_cluster_can_be_installed_without_apply(admin: Administrator, machines: 
 
 
 def check_script_installs_the_same_as_apply(admin: Administrator) -> None:
-    source = f"cd ../../clone; cp {ARCHIVE} ../cluster/pyetcd.tar.gz"
-    output = admin.run("\n".join([source, *BY_HAND[1:], "cd cluster/admin"]))
+    output = admin.run("\n".join(["cd ../../clone", *BY_HAND, "cd cluster/admin"]))
     assert output.count("nothing changed") == 3
 
 

@@ -524,3 +524,16 @@ def test_reason_of_another_member_is_one_bounded_line_without_passwords():
         assert issue.text.isprintable()
         assert "https://hostx" in issue.text
         assert len(issue.text) < 1100
+
+
+@pytest.mark.parametrize("is_fragmented", [False, True])
+def test_only_a_fragmented_member_is_told_to_restart_for_its_quota(is_fragmented):
+    observed = members(quota_bytes=100, data_bytes=81, is_fragmented=is_fragmented)
+    (issue,) = [issue for issue in verdict(observed).issues if issue.check == "quota"]
+    assert issue.remedy.startswith("Restart m3 to get" if is_fragmented else "Delete keys")
+
+
+@pytest.mark.parametrize("limit", ["memory_limit", "machine_memory"])
+def test_memory_is_shown_beside_its_limit(limit):
+    observed = members(memory_bytes=50_000_000, **{limit: 200_000_000})
+    assert dict(verdict(observed).facts)["Memory"] == "50 MB of 200 MB"

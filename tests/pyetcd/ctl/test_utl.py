@@ -75,6 +75,7 @@ def test_version_and_completion_name_the_program(capsys: pytest.CaptureFixture[s
         ("migrate --target-version 3", 128, 'expected "X.Y", got "3"'),
         ("migrate --target-version 3.4", 128, 'Minimal "3.5"'),
         ("migrate --target-version 3.6 --data-dir missing", 128, "is not a data directory"),
+        ("migrate --target-version 3.10 --data-dir missing", 128, "is not a data directory"),
         ("snapshot save file", 3, "did you mean etcdctl snapshot save?"),
     ],
 )

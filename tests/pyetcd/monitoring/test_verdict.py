@@ -537,3 +537,8 @@ def test_only_a_fragmented_member_is_told_to_restart_for_its_quota(is_fragmented
 def test_memory_is_shown_beside_its_limit(limit):
     observed = members(memory_bytes=50_000_000, **{limit: 200_000_000})
     assert dict(verdict(observed).facts)["Memory"] == "50 MB of 200 MB"
+
+
+def test_older_version_comes_first_even_on_the_last_member():
+    (issue,) = verdict(members(version="1.1.0")).issues
+    assert issue.text == "The versions differ: 1.1.0 on m3; 1.2.0 on m1, m2."

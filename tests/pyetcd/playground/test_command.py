@@ -18,6 +18,7 @@ def empty_directory(tmp_path, monkeypatch):
         ("kill", "name a member"),
         ("kil infra0", "argument command: invalid choice: 'kil' (choose from 'kill', "),
         ("kill infra3", "argument member: invalid choice: 'infra3' (choose from 'infra0', "),
+        ("infra0 kill", "argument command: invalid choice: 'infra0'"),
         ("--base-port=63534", "and 63533"),
         ("--base-prot 3000", "unrecognized arguments: --base-prot"),
     ],

@@ -238,3 +238,9 @@ def test_a_step_fails_although_a_child_of_ssh_still_blocks_the_upload(connect: C
     with pytest.raises(StepFailed):
         remote.run("place", upload=BytesIO(bytes(2 << 20)))
     Path("release").write_text("\n")
+
+
+def test_version_with_two_digits_is_read(connect: Connect) -> None:
+    printed = "etcd Version: 3.7.5\npyetcd Version: 1.10.0 (compiled)\n"
+    remote = connect(report("begin") + report("digests") + report("version", printed))
+    assert remote.status("/data").version == "1.10.0 (compiled)"

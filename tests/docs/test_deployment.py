@@ -8,8 +8,8 @@ import pytest
 from pyetcd.version import VERSION
 from tests.docs.administrator import HEALTHY, HOSTS, Administrator
 from tests.docs.checks import check_machines, check_release
-from tests.docs.machines import Machines, on_both
-from tests.docs.manual import README, check_samples, commands, sections
+from tests.docs.machines import Machines, on_both, on_systemd
+from tests.docs.manual import README, ROOT, check_samples, commands, sections
 
 DEPLOY = sections("deploy.md")["Deploy the cluster"]
 ADD_CLIENT = sections("users.md")["Give an application or a person access"]
@@ -83,6 +83,31 @@ def test_cluster_can_be_installed_without_apply(admin: Administrator, machines: 
         "git -C ../../clone -c user.name=a -c user.email=a@b commit -q --allow-empty -m other"
     )
     assert admin.run("pyetcd apply --source ../../clone").count("compiling") == 3
+
+
+@on_systemd
+def test_archive_can_be_installed_without_apply(admin: Administrator, machines: Machines) -> None:
+    machines.boot(*HOSTS[1:])
+    admin.run(f"mkdir -p clone/dist; cd clone; ln -s {machines.archive()} {ARCHIVE}")
+    admin.run("\n".join([*COMMANDS[:3], *BY_HAND, "cd cluster/admin", HEALTHY]))
+    check_release(admin, machines.archive())
+
+
+@on_systemd
+def test_archive_runs_as_a_service_without_init(admin: Administrator, machines: Machines) -> None:
+    pages = [
+        sections("archive.md")["Run it by hand"],
+        sections("by-hand.md")["Run as a systemd service"],
+    ]
+    steps = "\n".join(re.findall(r"^    (sudo .*)$", "".join(pages), re.MULTILINE))
+    admin.run(
+        f"cp {machines.archive()} ARCHIVE; echo ETCD_NAME=node1 > node1.env\n"
+        f"scp ARCHIVE node1.env {ROOT}/deploy/pyetcd.service 10.0.0.1:\n"
+        f"ssh 10.0.0.1 'set -e\n{steps}\npyetcdctl put message hello'"
+    )
+    admin.on("10.0.0.1", "systemctl restart pyetcd")
+    assert admin.on("10.0.0.1", "pyetcdctl get message") == "message\nhello\n"
+    assert "node1" in admin.on("10.0.0.1", "pyetcdctl member list")
 
 
 def check_script_installs_the_same_as_apply(admin: Administrator) -> None:

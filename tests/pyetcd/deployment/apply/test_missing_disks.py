@@ -134,6 +134,13 @@ def test_installed_directory_is_given_back_without_a_restart(lab: Lab) -> None:
     assert "stop node2" not in result.events
 
 
+def test_missing_directory_needs_a_restart_even_beside_one_that_does_not(lab: Lab) -> None:
+    lab.deploy()
+    report(lab, "missing", **{"data-directory": "/var/lib/pyetcd/node2.etcd\n/\nforeign"})
+    output = lab.run("--dry-run").output
+    assert f"all files in it; create the missing {BACKUPS}; restart the member" in output
+
+
 @pytest.mark.parametrize("entry", ["/var/backups/", "/var//backups"])
 def test_mounted_volume_is_recognized_however_fstab_spells_it(lab: Lab, entry: str) -> None:
     lab.deploy()
@@ -149,10 +156,11 @@ def test_data_directory_that_the_member_creates_itself_needs_no_repair(lab: Lab)
     assert "There is nothing to change." in lab.apply().output
 
 
-def test_only_files_that_were_installed_get_their_owner_back(lab: Lab) -> None:
+@pytest.mark.parametrize("path", ["/etc/pyetcd/peer.pem", "/etc/pyetcd/client/ca.pem"])
+def test_only_files_that_were_installed_get_their_owner_back(lab: Lab, path: str) -> None:
     lab.deploy()
-    lab.world.host(2).reports = {"foreign-files": "/etc/pyetcd/a.pem\n/etc/pyetcd/peer.pem"}
-    assert "correct the owner of /etc/pyetcd/peer.pem;" in lab.run("--dry-run").output
+    lab.world.host(2).reports = {"foreign-files": f"/etc/pyetcd/a.pem\n{path}"}
+    assert f"correct the owner of {path};" in lab.run("--dry-run").output
 
 
 def test_flag_is_refused_while_members_run_with_another_data_directory(lab: Lab) -> None:

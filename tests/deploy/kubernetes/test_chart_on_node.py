@@ -28,6 +28,8 @@ pytestmark = [
     pytest.mark.timeout(3600),
 ]
 
+# The pods request so little CPU time that a busy node can exceed the default timeouts.
+_CTL: Final = "etcdctl --command-timeout=30s --dial-timeout=30s"
 _S3_PORT: Final = 8333
 # How far the continuous backup may lag behind
 _BACKUP_SECONDS: Final = 15
@@ -69,8 +71,8 @@ def test_install_requires_a_login_and_survives_reinstalling(release):
     release.expect_error(f"{UPGRADE} --set tls.secret=incomplete", "lacks the key tls.key")
     release.expect_error(f"{UPGRADE} --set rootPasswordSecret=newline", "ends with a newline")
     release.install(section("Install on Kubernetes with Helm")[1])
-    assert "All 3 members are up" in release.in_pod("etcdctl health || true")
-    anonymous = "kubectl exec etcd-0 -- env -u ETCDCTL_USER etcdctl get key"
+    assert "All 3 members are up" in release.in_pod(f"{_CTL} health || true")
+    anonymous = f"kubectl exec etcd-0 -- env -u ETCDCTL_USER {_CTL} get key"
     release.expect_error(anonymous, "user name is empty")
     secrets = release.secret("etcd-root"), release.secret("etcd-tls")
     (release.directory / "ca.crt").write_text(secrets[1]["ca.crt"])
@@ -86,7 +88,7 @@ def test_install_requires_a_login_and_survives_reinstalling(release):
     release.run("kubectl delete pvc --all; kubectl delete secret etcd-root etcd-tls")
     release.writer.acknowledged.clear()
     release.install(replicas=1, tls={"clients": False})
-    assert not release.in_pod("etcdctl get key"), "the old data has survived a fresh start"
+    assert not release.in_pod(f"{_CTL} get key"), "the old data has survived a fresh start"
 
 
 def test_upgrade_and_rollback_cause_no_outage(release):
@@ -128,9 +130,9 @@ def test_scale_changes_finish_although_helm_times_out(release):
 
 def test_credentials_can_change_before_scaling(release):
     release.install(replicas=1)
-    release.run("""
-        kubectl exec -i etcd-0 -- etcdctl user passwd root --interactive=false <<< changed
-        kubectl patch secret etcd-root -p '{"stringData": {"password": "changed"}}'""")
+    release.run(f"""
+        kubectl exec -i etcd-0 -- {_CTL} user passwd root --interactive=false <<< changed
+        kubectl patch secret etcd-root -p '{{"stringData": {{"password": "changed"}}}}'""")
     release.run(_CLIENT_CERTIFICATES)
     release.connect("tls.crt", "tls.key")
     release.upgrade(replicas=3)
@@ -283,7 +285,7 @@ def test_restore_recovers_the_latest_state_and_an_earlier_time(release):
 def _restore_earlier_time(release: Release) -> None:
     moment = datetime.now(UTC).replace(microsecond=0)
     time.sleep(_BACKUP_SECONDS)
-    release.in_pod("etcdctl put mistake value")
+    release.in_pod(f"{_CTL} put mistake value")
     time.sleep(_BACKUP_SECONDS)
     pod = json.loads(release.get("statefulset etcd", ".spec.template.spec"))
     release.run("kubectl delete statefulset etcd --cascade=foreground")
@@ -308,7 +310,7 @@ def _restore_earlier_time(release: Release) -> None:
     release.run("""kubectl wait --for=jsonpath=.status.phase=Succeeded pod/restore --timeout=3m
         kubectl delete pod restore""")
     release.upgrade(f"{UPGRADE} --no-hooks")
-    assert not release.in_pod("etcdctl get mistake")
+    assert not release.in_pod(f"{_CTL} get mistake")
 
 
 def _wait_for_crash_loop(release: Release, pod: str) -> None:

@@ -172,6 +172,12 @@ def pairs(tmp_path_factory) -> dict[str, tuple[Path, Path]]:
     return {name: (directory / name, directory / f"{name}.pub") for name in keys}
 
 
+def as_jwk(path: Path, algorithm: str) -> jwt.PyJWK:
+    """Return a key in the one form that PyJWT accepts without a warning before and after 2.16."""
+    method = jwt.get_algorithm_by_name(algorithm)
+    return jwt.PyJWK(method.to_jwk(method.prepare_key(path.read_bytes()), as_dict=True), algorithm)
+
+
 @pytest.mark.parametrize(
     ("algorithm", "kind"),
     [("RS256", "RS"), ("PS384", "RS"), ("ES256", "ES256"), ("ES512", "ES512"), ("EdDSA", "EdDSA")],
@@ -180,7 +186,7 @@ def test_member_with_public_key_accepts_tokens_and_issues_none(pairs, algorithm,
     private, public = pairs[kind]
     issued = []
     create(algorithm, private, 60, public).issue("bob", issued.append)
-    assert jwt.decode(issued[0], public.read_text(), [algorithm], options={"verify_exp": False})
+    assert jwt.decode(issued[0], as_jwk(public, algorithm), options={"verify_exp": False})
     verifier = create(algorithm, None, 60, public)
     assert verifier.identify(issued[0]) == ("bob", 1)
     head, claims, signature = issued[0].split(".")
@@ -226,7 +232,7 @@ def test_file_with_both_keys_of_a_pair_is_accepted_as_a_secret(pairs, tmp_path):
 
 def test_public_key_is_read_in_any_spelling(pairs, tmp_path):
     private, public = pairs["EdDSA"]
-    token, pem = jwt.encode(CLAIMS, private.read_text(), "EdDSA"), public.read_bytes()
+    token, pem = jwt.encode(CLAIMS, as_jwk(private, "EdDSA"), "EdDSA"), public.read_bytes()
     for content in (
         pem.replace(b"\n", b"\r\n"),
         pem.replace(b"\n", b"\\n"),

@@ -57,6 +57,8 @@ _SECONDS: Final = 40.0
 _ENDED: Final = "@@ended@@"
 # The terminal of all blocks of Python.
 _PYTHON: Final = "python"
+# What a process causes if it exits after it was listed
+_HAS_EXITED: Final = (FileNotFoundError, ProcessLookupError)
 BASH: Final = ("bash",)
 # Interactive, because it then parses commands differently, but without the features that need a tty
 ZSH: Final = (
@@ -218,14 +220,15 @@ class Terminal:
         """Interrupt what runs in the foreground, and wait until it has ended."""
         for pid in self._descendants():
             # As a real terminal does: a program in a process group of its own gets no signal.
-            if os.getpgid(pid) == os.getpgid(self._process.pid):
-                os.kill(pid, signal.SIGINT)
+            with suppress(*_HAS_EXITED):
+                if os.getpgid(pid) == os.getpgid(self._process.pid):
+                    os.kill(pid, signal.SIGINT)
         self.wait()
 
     def close(self) -> None:
         """Kill everything that runs, and read the rest of its output."""
         for pid in self._descendants():
-            with suppress(ProcessLookupError):  # It may have exited since it was listed.
+            with suppress(*_HAS_EXITED):
                 os.kill(pid, signal.SIGKILL)
         self._process.kill()
         rest, _ = self._process.communicate()
@@ -234,8 +237,8 @@ class Terminal:
     def _descendants(self) -> list[int]:
         found = [self._process.pid]
         for pid in found:
-            path = Path(f"/proc/{pid}/task/{pid}/children")
-            found += map(int, path.read_text().split()) if path.exists() else []
+            with suppress(*_HAS_EXITED):
+                found += map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
         return found[1:]
 
 

@@ -9,7 +9,7 @@ import signal
 import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -66,7 +66,10 @@ def is_writing(pid: int, disk: Path) -> bool:
     """Return whether the disk has a write in flight, and a thread of the process is waiting."""
     device = disk.stat().st_dev
     counts = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/inflight").read_text()
-    stats = (path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/stat"))
+    stats = []
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):  # It has ended since it was listed.
+            stats.append((thread / "stat").read_text())
     return counts.split()[1] != "0" and any(stat.rpartition(") ")[2][0] == "D" for stat in stats)
 
 

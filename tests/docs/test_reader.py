@@ -1,5 +1,9 @@
 """The reader that runs the examples of the manual."""
 
+from pathlib import Path
+
+import pytest
+
 from scripts.harness.page import blocks, missing_lines
 
 
@@ -56,3 +60,22 @@ def test_first_line_of_block_names_its_terminal() -> None:
         ("sh", "", False, "y\n"),
         ("text", "", False, "z\n"),
     ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("error", [FileNotFoundError, ProcessLookupError])
+def test_process_may_exit_while_its_terminal_is_interrupted(reader, monkeypatch, error) -> None:
+    reader.read("```sh\n# terminal a\nsh -c 'echo started; exec sleep 60'\n```\n")
+    reader.read("```text\n# terminal a\nstarted\n```\n")
+    read_text = Path.read_text
+
+    def read_children(path: Path) -> str:
+        """Imitate a child that exits after it was listed, and one that exits while it is read."""
+        if children := read_text(path):
+            return f"{2**22 + 1} {children}"  # Above the highest process ID
+        raise error
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_text", read_children)
+        reader.read("```sh\n# terminal a: press Ctrl-C\n```\n")
+    reader.read("```sh\n# terminal a\necho ended\n```\n```text\n# terminal a\nended\n```\n")

@@ -264,8 +264,10 @@ def _after_create(cluster: ClusterFolder, backups: str, by_hand: bool) -> Iterat
     if not by_hand:
         yield from _first_step(cluster)
         return
-    yield "\nTo install the members by hand, first pack the source in a clone of its repository:\n"
-    yield f"  git archive -o {_quote(cluster.path.resolve() / _SOURCE)} HEAD"
+    source = _quote(cluster.path.resolve() / _SOURCE)
+    yield f"\nFirst copy the file that `make archive` builds in a clone of pyetcd to {source}."
+    yield "To compile pyetcd on each machine instead, pack the source in that clone:\n"
+    yield f"  git archive -o {source} HEAD"
     yield "\nInstall the members. The cluster starts once all of them are running:\n"
     yield from _install(cluster, cluster.machines, with_source=True)
     yield "\nThen check the cluster:\n"

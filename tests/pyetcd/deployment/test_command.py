@@ -496,3 +496,9 @@ def test_apply_is_suggested_on_loopback_only_once_it_has_run(command: str, advic
     restore(files)
     change(lambda folder: folder.state.runs.append("1"))
     assert "`pyetcd apply`" in init(*command.split())
+
+
+def test_installing_by_hand_suggests_the_archive_before_the_sources() -> None:
+    output = init("a=10.0.0.1", "--dir", "other", "--by-hand")
+    before, _, command = output.partition("  git archive -o ")
+    assert f"`make archive` builds in a clone of pyetcd to {command.split()[0]}." in before

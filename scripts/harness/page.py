@@ -57,7 +57,7 @@ _SECONDS: Final = 40.0
 _ENDED: Final = "@@ended@@"
 # The terminal of all blocks of Python.
 _PYTHON: Final = "python"
-# What a process causes if it exits after it was listed
+# The errors for a process that has exited since it was listed
 _HAS_EXITED: Final = (FileNotFoundError, ProcessLookupError)
 BASH: Final = ("bash",)
 # Interactive, because it then parses commands differently, but without the features that need a tty

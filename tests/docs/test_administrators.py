@@ -82,15 +82,19 @@ def handing_over(admin: Administrator) -> Iterator[None]:
     """Lose the folder, and after a block that rebuilds it, lock out whoever has found it."""
     lost, login = admin.home / "lost" / "admin", GET + " --user root:$(cat {}/root-password)"
     admin.run(f"pyetcdctl put color red; {login.format('.')}")
-    with without_restarts(admin), without_downtime(admin, may_fail=False):
-        admin.run(f"cd {admin.home}; mv cluster lost")
-        yield
-        assert "nothing to change" in admin.run(f"cd {admin.folder}; pyetcd apply")
-        admin.run("\n".join([f"diff -r {lost}/program program", *ROTATE]))
-        # An old copy has kept the list of clients.
-        admin.run(f"[ -d ../clients/{APP} ] || {NEW_CLIENT}")
-        admin.deliver()
-        admin.run(FINISH)
+    admin.deliver()
+    with without_restarts(admin), admin.writing(admin.home / APP):
+        with admin.writing(admin.home / APP, may_fail=False):
+            admin.run(f"cd {admin.home}; mv cluster lost")
+            yield
+            assert "nothing to change" in admin.run(f"cd {admin.folder}; pyetcd apply")
+            admin.run("\n".join([f"diff -r {lost}/program program", *ROTATE]))
+            # An old copy has kept the list of clients.
+            admin.run(f"[ -d ../clients/{APP} ] || {NEW_CLIENT}")
+        # This closes the connections of the old certificate, even in the middle of a write. So the
+        # outer writer may see an error, but one that starts with the new folder must not.
+        with without_downtime(admin, may_fail=False):
+            admin.run(FINISH)
     # Only a new connection tests the application's certificate.
     with admin.writing(admin.home / APP, may_fail=False):
         assert admin.run(login.format(".")) == "red\n"

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import sys
 import time
 from collections.abc import Callable
 from types import SimpleNamespace
@@ -12,7 +13,7 @@ import pytest
 from pyetcd.ctl.main import run
 from pyetcd.ctl.settings import Failed, Settings
 from pyetcd.ctl.v3.moment import Moment, parse
-from pyetcd.ctl.v3.undo import parse_revisions, undo_command
+from pyetcd.ctl.v3.undo import parse_revisions, reimport_command, undo_command
 from pyetcd.testing import Server
 
 # Runs a command line -> exit code, output with "TIME" for each time
@@ -226,6 +227,20 @@ def test_undo_command_reaches_the_same_cluster_in_the_same_environment(monkeypat
         flag = "" if variable == "same" else f" --{name.replace('_', '-')}=same"
         command = undo_command("a", [7], is_prefix=False, settings=settings)
         assert command == f"pyetcdctl revert a --to 6 --only 7{flag}"
+
+
+@pytest.mark.parametrize(("was_empty", "calls"), [(True, 1), (False, 2)])
+def test_undo_without_revert_reaches_the_same_cluster(was_empty: bool, calls: int) -> None:
+    command = reimport_command("a/", [7], Settings(endpoints="other:1"), was_empty=was_empty)
+    assert command.count("pyetcdctl") == command.count("pyetcdctl --endpoints=other:1 ") == calls
+
+
+def test_undo_command_on_a_terminal_needs_no_client_folder(monkeypatch) -> None:
+    monkeypatch.delenv("PYETCDCTL_DIR", raising=False)
+    for stream in sys.stdout, sys.stderr:
+        monkeypatch.setattr(stream, "isatty", lambda: True)
+    command = undo_command("a", [7], is_prefix=False, settings=Settings())
+    assert command == "pyetcdctl revert a --to 6 --only 7"
 
 
 @pytest.mark.parametrize("only", ["", "x", "9-7", "7,", "0", "2-999999999999", "3"])

@@ -178,7 +178,8 @@ class Pool(ABC, Generic[S]):
             connection.close()  # Behind a balancer, a new connection can lead to a healthy member.
             self.skipped[address.host] = skipped + 1
         self._release(address, connection)
-        return Answer(status, body, etcd_index(fields)), fields.get("location", "")
+        cluster_id, location = fields.get("x-etcd-cluster-id", ""), fields.get("location", "")
+        return Answer(status, body, etcd_index(fields), cluster_id=cluster_id), location
 
     def _take_idle(self, address: Address) -> Connection[S] | None:
         """Remove and return the newest connection that is still usable, closing stale ones."""

@@ -69,12 +69,15 @@ def _requires_certificate(error: Exception) -> bool:
     return "ALERT_CERTIFICATE_REQUIRED" in str(error)
 
 
-def closed(endpoint: str) -> str:
+def closed(endpoint: str, *, may_need_tls: bool = True) -> str:
     """Suggest why the server may have closed the connection without responding."""
+    advice = "it has stopped, has too many connections, "
     if endpoint.startswith("https:"):
-        advice = "it has stopped, or requires a client certificate that is valid and not revoked"
+        advice += "or requires a client certificate that is valid and not revoked"
+    elif may_need_tls:
+        advice += "speaks TLS and needs https://, or is a proxy for HTTP/2 only"
     else:
-        advice = "it has stopped, speaks TLS and needs https://, or is a proxy for HTTP/2 only"
+        advice += "or is a proxy for HTTP/2 only"
     return f"{endpoint} closed the connection without a response; {advice}"
 
 

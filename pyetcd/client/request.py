@@ -91,6 +91,8 @@ class Answer(NamedTuple):
     # The gRPC status and its message. If it is 0, `body` is protobuf. It is None without gRPC.
     code: int | None = None
     reason: str = ""
+    # The X-Etcd-Cluster-Id header, or "" if it is missing.
+    cluster_id: str = ""
 
 
 class ProxyRefusal(Refused, NotEtcd):

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple, cast
 from pyetcd import ui
 from pyetcd.base.certificates.tls import Certificates
 from pyetcd.base.parsers.urls import address, is_loopback, is_secure
-from pyetcd.base.system.process import descriptor_limit
+from pyetcd.base.system.process import connection_limit, descriptor_limit
 from pyetcd.base.tasks import Tasks
 from pyetcd.config import Config
 from pyetcd.config.flags import DEFAULT_CLIENT_URLS
@@ -27,8 +27,6 @@ from raft.transport import Transport
 
 log = logging.getLogger(logger_name(__name__))
 
-# The number of file descriptors reserved for disk files and peer connections.
-RESERVED_DESCRIPTORS: Final = 150
 # The connection limit for HTTP on the peer ports and on the metrics ports
 MAX_PAGE_CONNECTIONS: Final = 32
 _PAGE_BUDGET_BYTES: Final = 16 << 20
@@ -98,8 +96,7 @@ class Listeners:
             lambda: server.cluster.client_urls(),
             lambda: auth.enabled,
         )
-        descriptors = descriptor_limit()
-        limits = Limits(connections=max(descriptors - RESERVED_DESCRIPTORS, descriptors // 2))
+        limits = Limits(connections=connection_limit(descriptor_limit()))
         # Raise the default body limit if --max-request-bytes allows larger writes.
         largest = max(limits.body_bytes, v3_api.max_body_bytes)
         limits = limits._replace(body_bytes=largest, budget_bytes=config.connection_quota_bytes)

@@ -229,8 +229,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is short of memory; pyetcdctl health says whether a restart helps"
+      - alert: MemberRestarting
+        # An upgrade restarts each member once, a rollback twice, and a second attempt three times.
+        expr: changes(process_start_time_seconds{job=~".*etcd.*"}[30m]) > 3
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has restarted {{ $value }} times in 30 minutes; read its log, and look for OOM kills"
       - alert: FewDescriptorsLeft
-        expr: os_fd_used / os_fd_limit > 0.8
+        # A member reserves up to 150 descriptors, so with a low limit, it refuses clients below 80%.
+        expr: os_fd_used / os_fd_limit > 0.8 or (os_fd_used / os_fd_limit > 0.5 and os_fd_limit - os_fd_used < 150)
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -146,6 +146,13 @@ class ClusterHealth:
             "from_init": server.config.is_from_init,
             "member": server.name,
             "member_id": f"{server.member_id:x}",
+            "cluster_id": f"{server.cluster.id:x}",
+            "leader_id": f"{own.leader:x}" if own.leader else "",
+            "start_times": {
+                f"{member.id:x}": member.report.now - member.report.uptime
+                for member in observed
+                if member.report
+            },
         }
         return json.dumps(content).encode()
 

@@ -40,6 +40,7 @@ class Failure(NamedTuple):
     address: str = ""
     # The reason in the words of the resolver, the kernel or OpenSSL, or the ID that responded
     detail: str = ""
+    uses_tls: bool = False
 
     @property
     def is_answered(self) -> bool:
@@ -54,11 +55,12 @@ class Failure(NamedTuple):
 
 def failure_at(url: str, symptom: Symptom, detail: str = "") -> Failure:
     try:
-        host, port, _ = parse_url(url)
+        host, port, uses_tls = parse_url(url)
     except ValueError:
         return Failure(symptom, "its invalid peer URL")
     address = host if is_path(host) else address_text(host, port)
-    return Failure(symptom, plain_text(address, _MAX_DETAIL), plain_text(detail, _MAX_DETAIL))
+    address, detail = plain_text(address, _MAX_DETAIL), plain_text(detail, _MAX_DETAIL)
+    return Failure(symptom, address, detail, uses_tls)
 
 
 def classify(url: str, error: StepTimeout | Unreachable) -> Failure:

@@ -7,14 +7,13 @@ every message (`etcd_rafthttp_message_sent_latency_seconds`). To keep the overhe
 few proposals per second instead.
 """
 
-import os
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
 from pyetcd.base.system.memory import anonymous_memory
-from pyetcd.base.system.process import descriptor_limit, memory_limit
+from pyetcd.base.system.process import descriptor_limit, memory_limit, open_descriptors
 from pyetcd.monitoring.metric import (
     Histogram,
     Metric,
@@ -27,7 +26,6 @@ from pyetcd.monitoring.metric import (
 from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
 
-_OPEN_FILES: Final = "/dev/fd"
 # Traffic counters for the process's network namespace
 _NETWORK: Final = "/proc/self/net/netstat"
 
@@ -134,7 +132,7 @@ def _process_metrics() -> Iterator[Metric]:
     if sys.platform == "win32":
         return
     with suppress(OSError):  # The directory is missing in a container without /proc.
-        open_files = len(os.listdir(_OPEN_FILES))
+        open_files = open_descriptors()
         for name in ("os_fd_used", "etcd_server_file_descriptors_used_total"):
             yield gauge(name, "File descriptors in use, to compare with os_fd_limit.", open_files)
     yield gauge("os_fd_limit", "The limit on open file descriptors.", descriptor_limit())

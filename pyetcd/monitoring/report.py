@@ -7,6 +7,7 @@ from dataclasses import asdict, dataclass, field, fields
 from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.base.system.memory import anonymous_memory
+from pyetcd.base.system.process import descriptor_limit, open_descriptors
 from pyetcd.config import Config
 from pyetcd.monitoring.cpu_meter import CpuMeter
 from pyetcd.monitoring.metric import Collect, Metric, Rows
@@ -81,6 +82,9 @@ class Report:
     # The fields of a `LowDisk`, if there is one
     low_directory: str = ""
     low_free_bytes: int = 0
+    # The open file descriptors, and the limit on them
+    descriptors: int = 0
+    descriptor_limit: int = 0
     # See `CpuMeter`.
     is_short_of_cpu: bool = False
     cpu_starved_share: float = 0.0
@@ -183,6 +187,13 @@ def _is_valid_item(name: str, item: object) -> bool:
     return _is_valid(item, str if has_strings else int)
 
 
+def _descriptors() -> int:
+    try:
+        return open_descriptors()
+    except OSError:  # on Windows, or in a container without /proc
+        return 0
+
+
 def _disabled_features(config: Config) -> tuple[str, ...]:
     """Return the prefixes of the metrics that a member with these settings does not have."""
     settings = {
@@ -275,6 +286,8 @@ class Reporter:
             holds_freed_memory=budget.holds_freed_memory,
             low_directory=low_disk.directory,
             low_free_bytes=low_disk.free_bytes,
+            descriptors=_descriptors(),
+            descriptor_limit=descriptor_limit(),
             is_short_of_cpu=cpu.is_short,
             cpu_starved_share=cpu.starved_share,
             # Also report a stalled disk as slow, because release 1.2 ignores `stalled`.

@@ -132,7 +132,7 @@ def judge(own: Report, members: Sequence[Observed], *, is_from_init: bool = Fals
         _summary(quorum, own_name),
         quorum.tolerance,
         issues,
-        [*_facts(reports or [own], quorum.tolerance), ("Leader", leader)],
+        [*_facts(reports or [own], quorum.tolerance), *_last_start(members), ("Leader", leader)],
         writable=quorum.tolerance >= 0 and not (newest.alarms or own.problem or is_learner),
         links=quorum.links,
         awaits_first_backup=any(
@@ -196,6 +196,13 @@ def _obstacle(quorum: Quorum) -> str:
     if quorum.is_overloaded:
         return "all followers are behind"
     return "too many disks are full" if running & quorum.full else "too few members store them"
+
+
+def _last_start(members: Sequence[Observed]) -> Iterator[tuple[str, str]]:
+    """Name the member that started last, which reveals one that keeps crashing."""
+    if uptimes := [(member.report.uptime, member.label) for member in members if member.report]:
+        uptime, name = min(uptimes)
+        yield "Last start", f"{duration_text(max(uptime, 0))} ago ({name})"
 
 
 def _facts(reports: Sequence[Report], tolerance: int) -> Iterator[tuple[str, str]]:

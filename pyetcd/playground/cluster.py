@@ -1,8 +1,10 @@
 """The playground's three members, and the commands that make them fail and recover."""
 
 import asyncio
+from contextlib import suppress
 from typing import Final
 
+from pyetcd.base.tasks import Tasks
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.playground.layout import (
     DIRECTORY,
@@ -11,6 +13,7 @@ from pyetcd.playground.layout import (
     Ports,
     check_ports,
     data_path,
+    is_in_use,
     log_path,
     url,
 )
@@ -29,18 +32,37 @@ class Cluster:
         self.ports = ports
         self._processes: dict[str, MemberProcess] = {}
         self._network = Network()
+        self._tasks = Tasks()
 
     async def launch(self) -> None:
         """Start all members, without waiting until they are ready."""
         ports = self.ports
         for name in NAMES:
-            advertised, real = ports.advertised_peer(name), ports.real_peer(name)
-            check_ports(ports.client(name), advertised, real)
-            await self._network.connect(name, advertised=advertised, real=real)
+            check_ports(*self._ports_of(name))
         check_ports(ports.ui)
         DIRECTORY.mkdir(exist_ok=True)
         for name in NAMES:
             self._launch(name)
+            _ = self._tasks.spawn(self._connect_while_running(name))
+
+    def _ports_of(self, name: str) -> tuple[int, int, int]:
+        return self.ports.client(name), self.ports.advertised_peer(name), self.ports.real_peer(name)
+
+    async def _connect_while_running(self, name: str) -> None:
+        """Keep a member's advertised port open while it listens, and is not isolated."""
+        _, advertised, real = self._ports_of(name)
+        listening: MemberProcess | None = None
+        while True:
+            process = self._processes[name]
+            if process is not listening and process.is_alive():
+                listening = process if await asyncio.to_thread(is_in_use, real) else None
+            if process is listening and process.is_alive() and name not in self._network.unplugged:
+                # Try again later if another program has taken the port.
+                with suppress(OSError):
+                    await self._network.connect(name, advertised=advertised, real=real)
+            else:
+                self._network.disconnect(name)
+            await asyncio.sleep(_POLL_SECONDS)
 
     def _launch(self, name: str) -> None:
         peers = {peer: url(self.ports.advertised_peer(peer)) for peer in NAMES}
@@ -94,7 +116,8 @@ class Cluster:
             if state == "running":
                 raise PlaygroundError(f"{name} is already running")
             if state == "killed":
-                check_ports(self.ports.client(name), self.ports.real_peer(name))
+                self._network.disconnect(name)
+                check_ports(*self._ports_of(name))
                 self._launch(name)
             self._processes[name].set_paused(False)
             self._network.plug_in(name)
@@ -104,6 +127,7 @@ class Cluster:
             raise PlaygroundError(f"{name} is not running")
         if command == "kill":
             await self._processes[name].kill()
+            self._network.disconnect(name)
             return f"{name} killed"
         if command == "pause":
             self._processes[name].set_paused(True)
@@ -112,6 +136,7 @@ class Cluster:
         return f"{name} isolated"
 
     async def stop(self) -> None:
+        await self._tasks.close()
         await asyncio.gather(*(process.stop() for process in self._processes.values()))
         await self._network.close()
 

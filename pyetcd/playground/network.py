@@ -1,7 +1,8 @@
 """The network between the playground's members, in which `unplug` isolates one of them.
 
 Each member listens on a port of its own, and advertises a port of this network. So all connections
-between members pass through this process.
+between members pass through this process. That port is open only while the member can be reached,
+so a stopped member refuses connections, as it would without a proxy.
 """
 
 import asyncio
@@ -22,7 +23,7 @@ class Network:
         self.unplugged: set[str] = set()
         self._names: dict[int, str] = {}
         self._plugged = asyncio.Event()
-        self._servers: list[asyncio.Server] = []
+        self._servers: dict[str, asyncio.Server] = {}
         self._connections = Tasks()
 
     async def connect(self, name: str, *, advertised: int, real: int) -> None:
@@ -39,10 +40,16 @@ class Network:
         def accept(reader: StreamReader, writer: StreamWriter) -> None:
             _ = self._connections.spawn(serve(reader, writer))
 
-        self._servers.append(await asyncio.start_server(accept, HOST, advertised))
+        if name not in self._servers:
+            self._servers[name] = await asyncio.start_server(accept, HOST, advertised)
+
+    def disconnect(self, name: str) -> None:
+        """Refuse new connections to a member."""
+        if server := self._servers.pop(name, None):
+            server.close()
 
     async def close(self) -> None:
-        for server in self._servers:
+        for server in self._servers.values():
             server.close()
         await self._connections.close()
 

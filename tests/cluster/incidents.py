@@ -1,4 +1,4 @@
-"""Ordinary incidents, each of which befalls the last member of a cluster from `pyetcd init`.
+"""Ordinary incidents, each of which befalls one member of a cluster from `pyetcd init`.
 
 An incident stops and restarts that member as it needs. Whatever it registers on the exit stack is
 undone before the member gets its usual settings back.
@@ -47,9 +47,10 @@ class Scene:
     cluster: InitCluster
     directory: Path
     stack: ExitStack
+    position: int = -1
 
     def __post_init__(self) -> None:
-        self.member = self.cluster.members[-1]
+        self.member = self.cluster.members[self.position]
         self.host = urlsplit(self.member.peer_url).hostname
         self.peer_port = urlsplit(self.member.peer_url).port
 

@@ -4,10 +4,13 @@ import json
 import os
 import re
 import shutil
+import socket
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from threading import Event
+from urllib.parse import urlsplit
 from urllib.request import urlopen
 
 import pytest
@@ -248,3 +251,64 @@ def test_starved_member_is_named_by_health_and_its_log(tmp_path, health):
             assert health(member.client_url, f"{member.name} is starved of CPU", *patient)[0]
         finally:
             is_done.set()
+
+
+def endpoints_of(*members):
+    return ",".join(member.client_url for member in members)
+
+
+def run_release(release, *members):
+    if release == "current":
+        return
+    if (sources := extract(RELEASES[release])) is None:
+        pytest.skip("needs the history of git")
+    for member in members:
+        member.command = [sys.executable, "-P", "-m", "pyetcd"]
+        member.environment["PYTHONPATH"] = str(sources)
+
+
+@pytest.mark.parametrize("release", ["current", "1.9.0"])
+@pytest.mark.parametrize("origin", ["other flags", "copy"])
+def test_endpoints_of_two_clusters_are_critical(tmp_path, health, origin, release):
+    first, second = (Cluster(tmp_path / name, size=1) for name in ("first", "second"))
+    (original,), (other,) = first.members, second.members
+    run_release(release, original)
+    for member in (original, other):
+        member.data_dir.parent.mkdir(exist_ok=True)
+    with first:
+        # Two URLs of one member are not two clusters.
+        alias = original.client_url.replace("127.0.0.1", "localhost")
+        assert "different" not in health(f"{original.client_url},{alias}", "is up")[1]
+        if origin == "copy":
+            original.stop()
+            shutil.copytree(original.data_dir, other.data_dir)
+            original.cont()
+        with second:
+            code, printed = health(endpoints_of(original, other), "belong to different clusters")
+    assert code == 2
+    assert ("its own process" if origin == "copy" else "cluster IDs") in printed
+
+
+def test_restarts_and_elections_in_a_mixed_cluster_are_no_other_cluster(tmp_path, health):
+    cluster = Cluster(tmp_path)
+    run_release("1.9.0", cluster.members[0])
+    with cluster:
+        for member in cluster.members:
+            member.kill()
+            member.start()
+            printed = health(endpoints_of(*cluster.members), "", "--wait")[1]
+            assert "same cluster" not in printed
+            assert re.search(rf"Last start: +\d+ s ago \({member.name}\)|by: +infra0", printed)
+
+
+def test_member_that_refuses_connections_is_named_until_they_are_closed(tmp_path, health):
+    cluster = Cluster(tmp_path)
+    first, _, last = cluster.members
+    last.command = ["prlimit", "--nofile=256:256", *last.command]
+    with cluster:
+        with ExitStack() as stack:
+            for _ in range(140):
+                address = "127.0.0.1", urlsplit(last.client_url).port
+                stack.enter_context(socket.create_connection(address))
+            assert health(first.client_url, f"{last.name} is running out of connections")[0] == 1
+        wait_for(lambda: "running out" not in health(first.client_url, "are up")[1], 40, "relief")

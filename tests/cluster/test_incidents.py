@@ -76,12 +76,18 @@ def health(cluster, capsys):
 
 
 @pytest.fixture
-def scene(cluster, health, tmp_path) -> Iterator[Scene]:
+def position() -> int:
+    """The index of the member that the incident befalls."""
+    return -1
+
+
+@pytest.fixture
+def scene(cluster, health, tmp_path, position) -> Iterator[Scene]:
     """Afterwards, the incident is repaired, and `health` must have nothing left to say."""
-    member = cluster.members[-1]
+    member = cluster.members[position]
     environment = member.environment
     with ExitStack() as stack:
-        yield Scene(cluster, tmp_path, stack)
+        yield Scene(cluster, tmp_path, stack, position)
     member.close()
     member.environment = environment
     cluster.start()
@@ -106,6 +112,15 @@ def test_health_names_the_cause_and_gives_no_wrong_advice(scene, health, row):
     wrong = [words for words in ADVICE if words not in " ".join(advice)]
     assert not [words for words in wrong if words.lower() in issue["remedy"].lower()]
     assert "secret" not in str(issue)
+
+
+@pytest.mark.parametrize("position", range(3))
+@pytest.mark.parametrize("cause", [Scene.lose_name, Scene.exit])
+def test_incident_is_named_for_each_member_with_all_endpoints(scene, health, cluster, cause):
+    """A member that has lost its name still calls the cluster healthy."""
+    cause(scene)
+    verdict = health(lambda verdict: len(verdict["issues"]) == 1, cluster.endpoints)
+    assert (verdict["status"], verdict["issues"][0]["member"]) == ("warning", scene.member.name)
 
 
 def test_blocked_client_port_is_named_without_a_warning(scene, health, cluster):

@@ -2,15 +2,18 @@
 
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
 
+from pyetcd.ctl.main import run
 from scripts.harness.processes import IMPORT_PATH, free_port, port_is_free, request, wait_for
 from tests.cluster.local_cluster import LocalCluster
 
@@ -160,3 +163,20 @@ def test_remaining_members_start_after_one_was_removed(cluster: LocalCluster) ->
     assert "delete local-cluster and" in cluster.summary()
     assert f":{cluster.ports[0]}" not in cluster.summary().partition("is ready")[2]
     assert request(cluster.key(1), "PUT", form={"value": "hello"}).status == 201
+
+
+def test_killed_member_reads_as_a_stopped_one(cluster: LocalCluster, capsys) -> None:
+    endpoints = ",".join(f"127.0.0.1:{port}" for port in cluster.ports)
+
+    def report(expected: str) -> str:
+        run(["--endpoints", endpoints, "health"])
+        printed = capsys.readouterr().out
+        return printed if expected in printed else ""
+
+    for name in ("infra0", "infra1"):
+        cluster.command("kill", name)
+        printed = wait_for(partial(report, f"{name} is down or unreachable"), 40, "the warning")
+        assert "was refused" in printed
+        assert not re.search("proxy|TLS|member remove", printed)
+        cluster.command("start", name)
+        wait_for(partial(report, "All 3 members are up"), 40, "the member to return")

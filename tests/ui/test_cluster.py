@@ -46,6 +46,7 @@ def test_click_kills_leader_and_shows_election(local_cluster, page):
     leader.get_by_role("heading", name=winner).wait_for()
     page.get_by_role("heading", name="2 of 3 members are up; one more failure").wait_for()
     page.get_by_text(f"{killed} is down or unreachable").wait_for()
+    page.get_by_text("It was killed. Click Start on its card").wait_for()
     replay.wait_for(state="hidden")
     page.get_by_role("button", name=f"Start {killed}").click()
     page.locator("article.follower").get_by_role("heading", name=killed).wait_for()
@@ -93,6 +94,28 @@ def test_diagram_marks_the_links_that_are_down_or_relayed(etcd_cluster, page):
     # Earlier releases report no links.
     del verdict["links"]
     page.locator(".links .down").wait_for(state="detached")
+
+
+def test_warning_that_only_the_followers_have_about_the_leader_is_shown(etcd_cluster, page):
+    leader = etcd_cluster.leader
+    issue = {"severity": "warning", "check": "no_report", "text": "It is blocked.", "remedy": ""}
+
+    def respond(route):
+        is_leader = route.request.url.startswith(f"{leader.url}/")
+        verdict = {
+            "status": "healthy" if is_leader else "warning",
+            "summary": "",
+            "failure_tolerance": 1,
+            "member": "first" if is_leader else "second",
+            "issues": [] if is_leader else [issue | {"member": "first"}],
+            "facts": {"From": "the leader" if is_leader else "a follower"},
+        }
+        route.fulfill(json=verdict, headers={"Access-Control-Allow-Origin": "*"})
+
+    page.route("**/health/cluster", respond)
+    page.goto(f"{leader.url}/ui/")
+    card = page.locator(".verdict.warning", has_text="the leader")
+    card.get_by_text("It is blocked.").wait_for()
 
 
 @pytest.mark.extended

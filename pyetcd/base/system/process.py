@@ -16,6 +16,9 @@ try:
 except ImportError:
     pass  # Windows has no resource module.
 
+_OPEN_FILES: Final = "/dev/fd"
+# The number of file descriptors that a member reserves for disk files and peer connections
+_RESERVED_DESCRIPTORS: Final = 150
 # The descriptor limit to assume if the real one is unknown: Linux's default, or on Windows the 512
 # sockets that Python's `select` supports.
 _USUAL_DESCRIPTORS: Final = 512 if sys.platform == "win32" else 1024
@@ -133,6 +136,18 @@ def _exit(signum: int, _frame: FrameType | None) -> None:
 def descriptor_limit() -> int:
     """Return how many files and connections this process can have open."""
     return _soft_limit("RLIMIT_NOFILE", _USUAL_DESCRIPTORS)
+
+
+def connection_limit(descriptors: int) -> int:
+    """Return how many clients a member accepts if it can open this many descriptors."""
+    return max(descriptors - _RESERVED_DESCRIPTORS, descriptors // 2)
+
+
+def open_descriptors() -> int:
+    """Return how many files and connections are open. Raises OSError if that is unknown."""
+    # Linux 6.2 gives the count as the size, which is much faster than listing the directory.
+    count = os.stat(_OPEN_FILES).st_size if sys.platform == "linux" else 0
+    return count or len(os.listdir(_OPEN_FILES))
 
 
 def memory_limit() -> int:

@@ -10,13 +10,16 @@ import click
 from pyetcd.base.parsers.plain_text import plain_text
 from pyetcd.base.parsers.urls import without_credentials
 from pyetcd.client.errors import NO_QUORUM, NotEtcd, Symptom, Unavailable
+from pyetcd.client.reasons import closed
 from pyetcd.client.request import path_hint
 from pyetcd.ctl.grammar import GoCommand, arguments, duration, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
 from pyetcd.ctl.terminal import Color, colored
+from pyetcd.ctl.v3.cluster_identity import find_conflicts
 from pyetcd.ctl.v3.connection import bad_arguments, describe, failure
 from pyetcd.ctl.v3.output import show_json, unsupported
-from pyetcd.ctl.v3.public_pages import ask_members
+from pyetcd.ctl.v3.public_pages import Page, ask_members
+from pyetcd.ctl.v3.verdicts import combine, sees_leader
 
 # The exit codes follow the convention of Nagios and other monitoring systems.
 _EXIT_CODES: Final = {"healthy": 0, "warning": 1, "critical": 2}
@@ -29,6 +32,8 @@ _LATE_HINT: Final = (
 _MAX_ERROR_LENGTH: Final = 500
 _POLL_SECONDS: Final = 0.3
 _WAIT_SECONDS: Final = 300.0
+# The pause before checking again whether the endpoints really belong to different clusters
+_CONFIRMATION_SECONDS: Final = 1.0
 # How long a normal start may take. Meanwhile, `--wait` also waits for the first backups, and gives
 # no reasons, because they would read like an outage.
 _STARTUP_SECONDS: Final = 30.0
@@ -37,7 +42,7 @@ _STARTUP_SECONDS: Final = 30.0
 _UNAVAILABLE: Final = frozenset(
     (
         *("member_down", "no_report", "not_ready", "disconnected"),
-        *("member_behind", "disk_full", "disk_stalled"),
+        *("member_behind", "disk_full", "disk_stalled", "different_clusters"),
     )
 )
 
@@ -62,7 +67,7 @@ def health(settings: Settings, wait: bool, wait_timeout: float | None) -> None:
     elif wait_timeout is not None:
         raise bad_arguments("--wait-timeout requires --wait")
     else:
-        verdict = _best_verdict(settings)
+        verdict = _combined_verdict(settings)
     if settings.output == "json":
         show_json(verdict)
     else:
@@ -83,7 +88,7 @@ def _wait(settings: Settings, timeout_seconds: float) -> dict[str, Any]:
     while time.monotonic() < deadline:
         is_starting = time.monotonic() - started < _STARTUP_SECONDS
         try:
-            verdict = _best_verdict(settings)
+            verdict = _combined_verdict(settings)
         except Failed as error:
             if error.code != _UNKNOWN:
                 raise  # The flags are invalid.
@@ -99,7 +104,7 @@ def _wait(settings: Settings, timeout_seconds: float) -> dict[str, Any]:
                 click.echo(f"waiting: {reason}", err=True)
         printed = reasons
         time.sleep(_POLL_SECONDS)
-    return _best_verdict(settings)
+    return _combined_verdict(settings)
 
 
 def _obstacles(verdict: dict[str, Any]) -> list[str]:
@@ -116,25 +121,34 @@ def _lacks_first_backup(verdict: dict[str, Any]) -> bool:
     return any("has no backup of this cluster yet" in issue["text"] for issue in verdict["issues"])
 
 
-def _best_verdict(settings: Settings) -> dict[str, Any]:
-    """Return the most credible of the members' verdicts. Raises Failed if there is none."""
-    verdicts, errors = ask_members(
+def _ask(settings: Settings) -> tuple[dict[str, Page], dict[str, Exception]]:
+    return ask_members(
         settings,
         "/health/cluster",
         "failure_tolerance",
-        lambda verdict: _sees_leader(verdict) and "writable" in verdict,
+        lambda verdict: sees_leader(verdict) and "writable" in verdict,
     )
+
+
+def _combined_verdict(settings: Settings) -> dict[str, Any]:
+    """Return what the members' verdicts say together. Raises Failed if there is none."""
+    verdicts, errors = _ask(settings)
+    if conflicts := find_conflicts(settings, verdicts):
+        time.sleep(_CONFIRMATION_SECONDS)
+        verdicts, errors = _ask(settings)
+        conflicts = [found for found in find_conflicts(settings, verdicts) if found in conflicts]
+    may_need_tls = not any(url.startswith("http:") for url in verdicts)
     reasons = {
         url: path_hint(url)
         or f"{url} serves no health report; for etcd, pyetcd 1.1 or a proxy that forwards only"
         " /v3/, use pyetcdctl endpoint health --cluster"
         if isinstance(error, NotEtcd)
-        else _describe_failure(error)
+        else _describe_failure(error).replace(closed(url), closed(url, may_need_tls=may_need_tls))
         for url, error in errors.items()
     }
     if not verdicts:
         raise failure("the health of the cluster is unknown", _UNKNOWN, "\n".join(reasons.values()))
-    verdict = max(verdicts, key=_credibility)
+    verdict = combine(verdicts, conflicts)
     if reasons:
         verdict["endpoint_errors"] = [
             {
@@ -157,21 +171,6 @@ def _describe_failure(error: Exception) -> str:
     symptoms = [each.symptom for each in error.attempts] if isinstance(error, Unavailable) else []
     is_late = isinstance(error, TimeoutError) or Symptom.NO_QUORUM in symptoms
     return f"{text}; {_LATE_HINT}" if is_late else text
-
-
-def _sees_leader(verdict: dict[str, Any]) -> bool:
-    return not any(issue["check"] in ("no_quorum", "no_leader") for issue in verdict["issues"])
-
-
-def _credibility(verdict: dict[str, Any]) -> tuple[bool, bool, bool, int]:
-    """Return a sort key that is highest for the most credible verdict.
-
-    First prefer verdicts from members that see a leader. Then prefer those with a `writable` field,
-    because the rest come from release 1.2, which overlooks hung disks. Finally, prefer the lowest
-    failure tolerance that is not negative (a negative one means that there is no quorum).
-    """
-    tolerance = verdict["failure_tolerance"]
-    return _sees_leader(verdict), "writable" in verdict, tolerance >= 0, -tolerance
 
 
 def _lines(verdict: dict[str, Any]) -> Iterator[str]:

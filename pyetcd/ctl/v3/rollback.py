@@ -32,7 +32,7 @@ def status(settings: Settings) -> None:
     if settings.output not in ("simple", "json"):
         raise unsupported(settings.output)
     pages, errors = ask_members(settings, "/rollback", "release", _is_certain)
-    page = max(pages, key=_is_certain) if pages else _without_report(errors)
+    page = max(pages.values(), key=_is_certain) if pages else _without_report(errors)
     page["reason"], advice = settings.split_advice(page["reason"])
     if settings.output == "json":
         show_json(page)

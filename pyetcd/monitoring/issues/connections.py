@@ -38,8 +38,7 @@ _EXPLANATIONS: Final = {
     ),
     Symptom.CLOSED: (
         "{address} closed the connection from {own}.",
-        "It may have stopped behind a proxy, or reject the TLS settings or the address of {own}."
-        " Read its log.",
+        "It may have stopped behind a proxy, or {rejection}. Read its log.",
     ),
     Symptom.OTHER_PROGRAM: (
         "{address} does not respond to {own} like a member ({detail}).",
@@ -72,14 +71,16 @@ _EXPLANATIONS: Final = {
 
 def check_network(name: str) -> str:
     """Return the advice for a link of which only the log of the member `name` knows the error."""
-    return (
-        f"The log of {name} gives the reason, such as DNS, a firewall, the MTU or the peer"
-        " certificates."
-    )
+    return f"The log of {name} gives the reason, such as DNS, a firewall or the MTU."
 
 
 def _explain(failure: Failure, name: str, own: str) -> tuple[str, str]:
     values = {"name": name, "own": own, "address": failure.address, "detail": failure.detail}
+    values["rejection"] = (
+        f"reject the TLS settings or the address of {own}"
+        if failure.uses_tls
+        else "have too many connections"
+    )
     observation, advice = _EXPLANATIONS[failure.symptom]
     return observation.format_map(values), advice.format_map(values)
 
@@ -125,7 +126,8 @@ def down_issue(
         text, remedy = f"{who} is down or unreachable.", advice or check_network(own)
         # A refusal shows that the machine is there, and a failed lookup says nothing about it.
         is_gone = failure is not None and failure.symptom is Symptom.NO_RESPONSE
-        if quorum.is_reachable and not is_from_init:
+        is_there = failure is not None and failure.symptom is Symptom.REFUSED
+        if quorum.is_reachable and not is_from_init and not is_there:
             remedy += f" If it is gone for good, run {remove}."
         elif quorum.is_reachable and is_gone:
             move = f"`pyetcd init move {member.name}=HOST`"

@@ -1,17 +1,19 @@
-"""The issues of disks, memory, CPU and the quota, including alarms."""
+"""The issues of disks, memory, CPU, connections and the quota, including alarms."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from pyetcd.base.parsers.sizes import size_text
+from pyetcd.base.system.process import connection_limit
 from pyetcd.monitoring import cpu_meter
 from pyetcd.monitoring.issues.issue import CRITICAL, WARNING, Issue, usage_text
 from pyetcd.monitoring.quorum import Observed, Quorum
 from pyetcd.monitoring.report import Report
 from raft import STALL_SECONDS
 
-# These two thresholds match those in `alerts.yaml`.
+# These three thresholds match those in `alerts.yaml`.
 _QUOTA_SHARE: Final = 0.8
+_DESCRIPTOR_SHARE: Final = 0.8
 # The fraction of the memory limit at which to warn, shortly before `MemoryGuard` intervenes
 _MEMORY_SHARE: Final = 0.7
 _SLOW_DISK_SECONDS: Final = 0.1
@@ -146,3 +148,14 @@ def resource_issues(name: str, report: Report) -> Iterator[Issue]:
         yield Issue(WARNING, "cpu", text, cpu_meter.REMEDY)
     if report.is_fragmented or report.memory_bytes > _MEMORY_SHARE * report.memory_limit > 0:
         yield _memory_issue(name, report)
+    used, limit = report.descriptors, report.descriptor_limit
+    if used > min(_DESCRIPTOR_SHARE * limit, connection_limit(limit)) > 0:
+        text = (
+            f"{name} is running out of connections: it uses {used} of {limit} file descriptors,"
+            f" and refuses new clients once it has {connection_limit(limit)}."
+        )
+        remedy = (
+            "Find the client that leaks connections, or raise the open file limit (LimitNOFILE in"
+            " a systemd unit, or ulimit -n)."
+        )
+        yield Issue(WARNING, "descriptors", text, remedy)

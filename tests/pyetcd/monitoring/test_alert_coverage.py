@@ -28,6 +28,8 @@ def test_every_check_has_an_alert_or_a_reason() -> None:
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "Issue"
     }
+    # Only `pyetcdctl` reports this one.
+    checks.add("different_clusters")
     table = (PACKAGE / "health.md").read_text().partition("| Alerts |")[2]
     rows = re.findall(r"(?m)^\| (.+) \| .+ \| (.+) \|$", table)
     assert {check for listed, _ in rows for check in quoted(listed)} == checks

@@ -9,7 +9,8 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from pyetcd.base.scheduler import SLICE_SECONDS, finish
-from pyetcd.monitoring import exposition, metrics
+from pyetcd.base.system import process
+from pyetcd.monitoring import exposition
 from pyetcd.monitoring.metric import Histogram, counters, gauge
 from pyetcd.monitoring.metrics import server_metrics
 from pyetcd.monitoring.prometheus import MetricsPage
@@ -178,7 +179,7 @@ def test_failing_metric_closes_the_connection():
 
 def test_metrics_omit_open_files_without_proc(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "os_fd_used" in scrape(MeasuredServer(), KeyRequests())
-    monkeypatch.setattr(metrics, "_OPEN_FILES", "/missing")
+    monkeypatch.setattr(process, "_OPEN_FILES", "/missing")
     figures = scrape(MeasuredServer(), KeyRequests())
     assert "os_fd_used" not in figures
     assert "os_fd_limit" in figures

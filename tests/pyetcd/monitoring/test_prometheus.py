@@ -121,6 +121,7 @@ CAUSES: dict[str, dict[str, str]] = {
         f'pyetcd_certificate_expiry_timestamp_seconds{{{OF},file="f"}}': "100000x60",
     },
     "FewDescriptorsLeft": {f"os_fd_used{{{OF}}}": "9x60", f"os_fd_limit{{{OF}}}": "10x60"},
+    "MemberRestarting": {f"process_start_time_seconds{{{OF}}}": "0x29 1+60x30"},
     "ProxyDropsRequests": {f"etcd_proxy_dropped_total{{{OF}}}": "0+1x60"},
 }
 
@@ -136,6 +137,11 @@ HARMLESS = {
     f'pyetcd_crl_revoked_certificates{{{OF},port="client",checksum="2"}}': "1x60",
     f"pyetcd_server_failure_tolerance{{{OF}}}": "0x60",
     f"pyetcd_server_voters{{{OF}}}": "1x60",
+    # It was upgraded, rolled back and upgraded again, while another program kept restarting.
+    f"process_start_time_seconds{{{OF}}}": "0x20 _ 1x4 2x4 _ 3x30",
+    'process_start_time_seconds{job="other",instance="a"}': "0+60x60",
+    f"os_fd_used{{{OF}}}": "40x60",
+    f"os_fd_limit{{{OF}}}": "128x60",
     f'grpc_server_handled_total{{{LEADER},grpc_code="Unknown"}}': "0+9x60",
     f'grpc_server_handling_seconds_bucket{{{LOGIN},le="0.1"}}': "0x60",
     f'grpc_server_handling_seconds_bucket{{{LOGIN},le="4"}}': "0+9x60",
@@ -151,6 +157,8 @@ def test_each_alert_fires_for_its_cause_only(tmp_path: Path) -> None:
     both = {"etcdMembersDown", "etcdInsufficientMembers"}
     causes = [({name}, series) for name, series in CAUSES.items()]
     causes.append((both, {f"up{{{OF}}}": "0x60", 'up{job="etcd",instance="b"}': "1x60"}))
+    refusing = {f"os_fd_used{{{OF}}}": "380x60", f"os_fd_limit{{{OF}}}": "512x60"}
+    causes.append(({"FewDescriptorsLeft"}, refusing))
     causes.append((set(), HARMLESS))
     assert set().union(*(fired for fired, _ in causes)) == names
     tests = [

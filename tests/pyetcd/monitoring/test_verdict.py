@@ -7,7 +7,7 @@ from itertools import permutations, product
 
 import pytest
 
-from pyetcd.monitoring.failures import Failure, Symptom
+from pyetcd.monitoring.failures import Failure, Symptom, failure_at
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import STOPPED, WORKING, Report
 from pyetcd.monitoring.verdict import judge
@@ -542,3 +542,29 @@ def test_memory_is_shown_beside_its_limit(limit):
 def test_older_version_comes_first_even_on_the_last_member():
     (issue,) = verdict(members(version="1.1.0")).issues
     assert issue.text == "The versions differ: 1.1.0 on m3; 1.2.0 on m1, m2."
+
+
+@pytest.mark.parametrize(
+    ("used", "limit", "warns"),
+    [(819, 1024, False), (820, 1024, True), (362, 512, False), (363, 512, True), (0, 0, False)],
+)
+def test_warning_comes_before_a_member_refuses_connections(used, limit, warns):
+    found = checks(members(descriptors=used, descriptor_limit=limit))
+    assert found == (["descriptors"] if warns else [])
+
+
+def test_verdict_names_the_member_that_started_last():
+    observed = members(uptime=20.0)
+    for member in observed[:2]:
+        member.report.uptime = DAY
+    assert dict(verdict(observed).facts)["Last start"] == "20 s ago (m3)"
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_only_a_cluster_with_tls_gets_advice_about_it(scheme):
+    *up, down = members(down=[3])
+    closed = failure_at(f"{scheme}://host:2380", Symptom.CLOSED)
+    (issue,) = verdict([*up, down._replace(failure=closed)]).issues
+    assert ("TLS" in issue.remedy) == (scheme == "https")
+    (issue,) = verdict([*up, down._replace(failure=None)]).issues
+    assert "certificate" not in issue.remedy

@@ -11,6 +11,7 @@ const unknown = (summary) => ({ status: "unknown", summary, issues: [], facts: {
 
 export class Verdict {
   #live;
+  #buttons;
   #signal;
   #badge = h("span", { className: "badge", hidden: true });
   #summary = h("h2", {}, "Checking …");
@@ -29,8 +30,10 @@ export class Verdict {
     this.#facts,
   );
 
-  constructor(live, signal) {
+  // `buttons` is null if the page is served by a real member.
+  constructor(live, buttons, signal) {
     this.#live = live;
+    this.#buttons = buttons;
     this.#signal = signal;
     const read = (previous) => this.#read(previous);
     const readAgain = follow(this.element, { read, draw: (verdict) => this.#draw(verdict), seconds: 2, signal });
@@ -46,16 +49,33 @@ export class Verdict {
     // Members without `diskStalled` run release 1.2, whose verdict overlooks hung disks.
     const rank = (member) =>
       (member.state.leader ? 4 : 0) + ("diskStalled" in member.state ? 2 : 0) + (member === live.leader ? 1 : 0);
-    for (const { url } of heard.sort((a, b) => rank(b) - rank(a))) {
-      try {
-        const signal = AbortSignal.any([this.#signal, AbortSignal.timeout(TIMEOUT_MILLISECONDS)]);
-        const response = await fetch(`${url}/health/cluster`, { signal });
-        if (response.ok) return await response.json();
-      } catch {
-        // The member has just failed, or runs an earlier release.
-      }
+    const [first, ...others] = heard.sort((a, b) => rank(b) - rank(a));
+    // No member can tell that its own peer port is blocked, so ask a second one about the first.
+    const [own, second] = await Promise.all([first, ...others.slice(0, 1)].map((member) => this.#ask(member)));
+    let verdict = own && second ? withIssuesFrom(second, own) : (own ?? second);
+    for (const member of others.slice(1)) verdict ??= await this.#ask(member);
+    return verdict ? this.#withPlaygroundRemedies(verdict) : unknown("No member has reported the cluster's health.");
+  }
+
+  async #ask({ url }) {
+    try {
+      const signal = AbortSignal.any([this.#signal, AbortSignal.timeout(TIMEOUT_MILLISECONDS)]);
+      const response = await fetch(`${url}/health/cluster`, { signal });
+      return response.ok ? await response.json() : null;
+    } catch {
+      // The member has just failed, or runs an earlier release.
+      return null;
     }
-    return unknown("No member has reported the cluster's health.");
+  }
+
+  // The playground knows why a member is missing, whereas the other members can only guess.
+  #withPlaygroundRemedies(verdict) {
+    const advise = (issue) => {
+      const state = this.#buttons?.stateOf(issue.member) ?? "running";
+      if (state === "running" || issue.check !== "member_down") return issue;
+      return { ...issue, remedy: `It was ${state}. Click Start on its card to bring it back.` };
+    };
+    return { ...verdict, issues: verdict.issues.map(advise) };
   }
 
   #draw({ status, summary, issues, facts, links = [], from_init: isFromInit = false }) {
@@ -72,6 +92,16 @@ export class Verdict {
     const fact = ([title, value]) => h("div", {}, h("dt", { className: "muted" }, title), h("dd", {}, value));
     this.#facts.replaceChildren(...Object.entries(facts).map(fact));
   }
+}
+
+// Returns a member's verdict, with the problems that only another member has noticed about it.
+function withIssuesFrom(other, verdict) {
+  const isKnown = ({ check, member }) => verdict.issues.some((own) => own.check === check && own.member === member);
+  const added = other.issues.filter((issue) => issue.member === verdict.member && !isKnown(issue));
+  // A member that is cut off considers all others down.
+  if (other.failure_tolerance < 0 || added.length === 0) return verdict;
+  const status = verdict.status === "healthy" ? "warning" : verdict.status;
+  return { ...verdict, status, issues: [...verdict.issues, ...added] };
 }
 
 function drawIssue({ severity, text, remedy }) {

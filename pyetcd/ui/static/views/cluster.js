@@ -24,10 +24,10 @@ const outline = (text) => h("h2", { className: "outline" }, text);
 
 export async function show(root, { signal }) {
   const live = new Live(signal);
-  const verdict = new Verdict(live, signal);
   const error = errorLine();
   const picture = new Picture();
   const buttons = hasButtons ? new Buttons(error, picture.element, signal) : null;
+  const verdict = new Verdict(live, buttons, signal);
   const elections = new Elections(live, picture, signal);
   const members = new Members(live, verdict, buttons);
   const plots = new Plots(live);

@@ -60,7 +60,8 @@ async def test_wrong_scheme_is_reported_with_the_right_one() -> None:
             with pytest.raises(Unavailable) as plain:
                 await client.get("/a")
     assert closed.value.attempts[0].reason == (
-        f"{url} closed the connection without a response; it has stopped, speaks TLS and needs"
+        f"{url} closed the connection without a response; it has stopped, has too many"
+        " connections, speaks TLS and needs"
         " https://, or is a proxy for HTTP/2 only"
     )
     assert plain.value.attempts[0].reason == f"{secure} does not speak TLS; use http://"

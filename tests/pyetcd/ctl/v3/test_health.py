@@ -1,6 +1,9 @@
 """The commands `health` and `endpoint health`, against members with prepared responses."""
 
 import json
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from itertools import permutations
 from typing import Any
 
 import pytest
@@ -10,7 +13,7 @@ from pyetcd.ctl.v3 import health
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report
 from pyetcd.monitoring.verdict import judge
-from tests.pyetcd.client.v2.fake_member import FakeMember, told
+from tests.pyetcd.client.v2.fake_member import FakeMember, Told, told
 from tests.pyetcd.ctl.commands import Ctl
 
 pytestmark = pytest.mark.asyncio
@@ -211,3 +214,109 @@ async def test_endpoint_without_a_report_is_named_but_does_not_change_the_exit_c
     (failed,) = verdict["endpoint_errors"]
     assert (verdict["status"], verdict["issues"], failed["endpoint"]) == ("healthy", [], url)
     assert "connection refused" in failed["error"]
+
+
+def issue(check: str, member: str, severity: str = "warning") -> dict[str, str]:
+    text = f"{check} of {member}"
+    return {"severity": severity, "check": check, "text": text, "remedy": "", "member": member}
+
+
+def verdict_of(name: str, *issues: dict[str, str], **fields: Any) -> dict[str, Any]:
+    status = issues[0]["severity"] if issues else "healthy"
+    identity = {"cluster_id": "c1", "leader_id": "a", "start_times": {"a": 1.0, "b": 2.0}}
+    own = {"status": status, "issues": issues, "member": name, "summary": f"summary of {name}"}
+    return HEALTHY | identity | own | fields
+
+
+async def combined(ctl: Ctl, *rounds: Sequence[dict[str, Any]]) -> tuple[int, dict[str, Any]]:
+    """Run `health` on members that send these verdicts, in the order of their URLs."""
+    async with AsyncExitStack() as stack:
+        members = [await stack.enter_async_context(FakeMember()) for _ in rounds[0]]
+        members.sort(key=lambda member: member.url)
+        for verdicts in rounds:
+            for member, verdict in zip(members, verdicts, strict=True):
+                member.tell(verdict)
+        ctl.endpoint = ",".join(member.url for member in members)
+        outcome = await ctl("health", "-w", "json")
+    return outcome.code, json.loads(outcome.out)
+
+
+def texts(verdict: dict[str, Any]) -> list[str]:
+    return sorted(issue["text"] for issue in verdict["issues"])
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+async def test_each_warning_is_printed_once_whichever_member_has_noticed_it(
+    ctl: Ctl, order: tuple[int, ...]
+) -> None:
+    shared = issue("slow_disk", "c")
+    verdicts = [
+        verdict_of("a", shared, issue("no_report", "b")),
+        verdict_of("b", shared, issue("no_report", "a")),
+        verdict_of("c", issue("certificate", "c", "critical"), shared),
+    ]
+    code, verdict = await combined(ctl, [verdicts[index] for index in order])
+    assert (code, verdict["issues"][0]["check"]) == (2, "certificate")
+    assert texts(verdict)[1:] == ["no_report of a", "no_report of b", "slow_disk of c"]
+
+
+async def test_isolated_member_keeps_its_own_issues_but_does_not_blame_the_others(ctl: Ctl) -> None:
+    issues = issue("no_quorum", "", "critical"), issue("disk_full", "b", "critical")
+    isolated = verdict_of("b", *issues, issue("member_down", "a"), failure_tolerance=-1)
+    code, verdict = await combined(ctl, [isolated, verdict_of("a")])
+    assert (code, verdict["summary"]) == (1, "summary of a")
+    assert texts(verdict) == ["b is running, but reports: summary of b", "disk_full of b"]
+
+
+@pytest.mark.parametrize(
+    "difference", [{"cluster_id": "c2"}, {"leader_id": "b"}, {"start_times": {"b": 2.5}}]
+)
+async def test_endpoints_of_different_clusters_fail_unless_the_difference_passes(
+    ctl: Ctl, monkeypatch: pytest.MonkeyPatch, difference: dict[str, Any]
+) -> None:
+    monkeypatch.setattr(health, "_CONFIRMATION_SECONDS", 0)
+    first, same, other = verdict_of("a"), verdict_of("b"), verdict_of("b", **difference)
+    code, verdict = await combined(ctl, [first, other], [first, other])
+    assert (code, verdict["summary"]) == (2, "The endpoints belong to different clusters.")
+    assert [issue["check"] for issue in verdict["issues"]] == ["different_clusters"]
+    assert (await combined(ctl, [first, other], [first, same]))[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("earlier", "later"),
+    [
+        ({"start_times": {"b": 3.0}}, {"start_times": {"b": 4.0}}),
+        ({"leader_id": "b"}, {"leader_id": "c"}),
+        ({"start_times": {"b": 2.0000004, "d": 9.0}},) * 2,
+        ({"leader_id": "b", "failure_tolerance": -1},) * 2,
+    ],
+    ids=["two restarts", "two elections", "new member", "deposed leader"],
+)
+async def test_changes_in_one_cluster_are_not_taken_for_another_cluster(
+    ctl: Ctl, monkeypatch: pytest.MonkeyPatch, earlier: dict[str, Any], later: dict[str, Any]
+) -> None:
+    monkeypatch.setattr(health, "_CONFIRMATION_SECONDS", 0)
+    rounds = ([verdict_of("a"), verdict_of("b", **fields)] for fields in (earlier, later))
+    _, verdict = await combined(ctl, *rounds)
+    assert "different_clusters" not in [issue["check"] for issue in verdict["issues"]]
+
+
+async def test_member_that_a_restore_has_not_reached_yet_is_only_a_warning(
+    ctl: Ctl, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(health, "_CONFIRMATION_SECONDS", 0)
+    verdicts = [verdict_of("a"), verdict_of("b", cluster_id="c0", failure_tolerance=-1)]
+    code, verdict = await combined(ctl, verdicts, verdicts)
+    assert (code, verdict["issues"][0]["check"]) == (1, "different_clusters")
+
+
+async def test_note_gives_no_advice_about_tls_in_a_cluster_without_it(
+    server: FakeMember, ctl: Ctl
+) -> None:
+    server.always("GET", "/health/cluster", HEALTHY)
+    async with FakeMember() as closing:
+        closing.standing["GET", "/health/cluster"] = Told(failure="close")
+        ctl.endpoint += f",{closing.url}"
+        (failed,) = json.loads((await ctl("health", "-w", "json")).out)["endpoint_errors"]
+    assert "too many connections" in failed["error"]
+    assert "TLS" not in failed["error"]

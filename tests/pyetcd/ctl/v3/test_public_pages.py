@@ -19,7 +19,7 @@ def test_advertised_members_are_asked_only_if_needed_and_must_have_their_id(monk
         member_id = "a" if states[url] == "foreign" else url
         return {} if states[url] == "old" else {"member_id": member_id, "state": states[url]}
 
-    monkeypatch.setattr(public_pages, "_get", get)
+    monkeypatch.setattr(public_pages, "get_page", get)
     settings = Settings(endpoints="a,b", auth_jwt_token="token")
     for given in product(STATES, repeat=2):
         states = dict(zip("abcde", (*given, "foreign", "down", "sure"), strict=True))
@@ -27,7 +27,7 @@ def test_advertised_members_are_asked_only_if_needed_and_must_have_their_id(monk
             settings, "/page", "state", lambda page: page["state"] == "sure"
         )
         asked = "ab" if "sure" in given or {*given} == {"down"} else "abe"
-        assert [page["member_id"] for page in pages] == [
+        assert [page["member_id"] for page in pages.values()] == [
             url for url in asked if "sure" in states[url]
         ]
         assert [*errors] == [url for url in "ab" if "sure" not in states[url]]

@@ -99,17 +99,21 @@ class TlsTransport:
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = cast(asyncio.Transport, transport)
         if not self._tls.server_side:
-            self._continue_handshake(b"")
+            self.data_received(b"")
 
     def data_received(self, data: bytes) -> None:
         if self._unread:
             data, self._unread = self._unread + data, b""
-        if self._handshake is not None:
-            self._continue_handshake(data)
-        elif self._is_reading:
-            self._receive(data)
-        else:
-            self._hold(data)
+        try:
+            if self._handshake is not None:
+                self._continue_handshake(data)
+            elif self._is_reading:
+                self._receive(data)
+            else:
+                self._hold(data)
+        except BaseException:
+            self._drop()
+            raise
 
     def eof_received(self) -> bool:
         """Close without `eof_received`, because anyone on the network can forge a TCP shutdown."""
@@ -177,6 +181,9 @@ class TlsTransport:
                     encrypted += self._encrypt_in_pieces(data[count:])
         except ssl.SSLError as error:
             self._fail(error)
+        except BaseException:
+            self._drop()
+            raise
         else:
             self._send(encrypted)
 
@@ -195,14 +202,10 @@ class TlsTransport:
         self.resume_reading()
         assert not self._outgoing.pending, "another connection is using the buffers"
         try:
-            self._tls.unwrap()
-        except ssl.SSLWantReadError:
-            self._send(self._outgoing.read())
-        except ssl.SSLError as error:
-            self._fail(error)
-        else:
-            self._send(self._outgoing.read())
-            self._close_socket()
+            self._shut_down()
+        except BaseException:
+            self._drop()
+            raise
 
     def abort(self) -> None:
         self._is_closing = True
@@ -231,6 +234,17 @@ class TlsTransport:
             self._end_handshake()
             if rest:
                 self._hold(rest)
+
+    def _shut_down(self) -> None:
+        try:
+            self._tls.unwrap()
+        except ssl.SSLWantReadError:
+            self._send(self._outgoing.read())
+        except ssl.SSLError as error:
+            self._fail(error)
+        else:
+            self._send(self._outgoing.read())
+            self._close_socket()
 
     def _end_handshake(self) -> None:
         waiter, self._handshake = self._handshake, None
@@ -300,7 +314,11 @@ class TlsTransport:
             self._socket.close()
 
     def _fail(self, error: Exception) -> None:
+        self._error = self._error or error
+        self._drop()
+
+    def _drop(self) -> None:
+        """Abort after any exception, even one from a signal handler, and restore the invariant."""
         self._incoming.read()
         self._outgoing.read()
-        self._error = self._error or error
         self.abort()

@@ -9,6 +9,7 @@ import hashlib
 import logging
 import ssl
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -16,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from pyetcd.base.certificates.checks import Certificate, Chain, Checks, common_name_in
 from pyetcd.base.certificates.expiring_clients import ExpiringClients
+from pyetcd.base.certificates.expiry import Validity, validity_of
 from pyetcd.base.certificates.weakness import Weakness, weakness_in
 from pyetcd.base.system import real_time as time
 from pyetcd.moved import logger_name
@@ -42,6 +44,8 @@ class Client(NamedTuple):
     certificate: Certificate
     chain: Chain
     address: str
+    # None if only OpenSSL can read the certificate's dates
+    validity: Validity | None = None
 
 
 class Connections:
@@ -61,7 +65,10 @@ class Connections:
         self._expiring = ExpiringClients()
 
     def check_expiry(self, client: Client) -> None:
-        self._expiring.check(client.certificate, client.address, datetime.now(UTC))
+        if client.validity is not None:
+            with _reporting():
+                now = datetime.now(UTC)
+                self._expiring.check(client.certificate, client.validity, client.address, now)
 
     def recheck(self) -> None:
         """Start closing the connections that `checks` rejects."""
@@ -87,7 +94,8 @@ class Connections:
         for transport in [*self.open]:
             tls = None if transport.is_closing() else transport.get_extra_info("ssl_object")
             if tls is not None and tls.server_side:
-                yield Client(transport.get_extra_info("peercert"), tls.chain, tls.remote)
+                certificate = transport.get_extra_info("peercert")
+                yield Client(certificate, tls.chain, tls.remote, tls.validity)
 
 
 class CheckedContext(ssl.SSLContext):
@@ -155,15 +163,18 @@ class _Connection(TrackedTls):
     remote: str
     # None unless the remote side has a verified certificate
     chain: Chain | None = None
-    # The handshake error, held back so that the event loop can first send the alert to the client
-    _refusal: ssl.SSLError | None = None
+    # The dates of a client's certificate
+    validity: Validity | None = None
+    # The text of the handshake error, held back so that the alert can first be sent to the client.
+    # The error itself would keep this object alive, in a reference cycle through its traceback.
+    _refusal: str | None = None
 
     def do_handshake(self) -> None:
         """Continue the handshake. Raises SSLError if it needs more data, or has failed."""
         context = self.context
         assert isinstance(context, CheckedContext), "only its connections have this class"
         if self._refusal is not None:
-            raise self._refusal
+            raise ssl.SSLError(ssl.SSL_ERROR_SSL, self._refusal)
         try:
             super().do_handshake()
         except ssl.SSLWantReadError:
@@ -174,7 +185,7 @@ class _Connection(TrackedTls):
                 # If we raised now, the event loop would drop the alert that tells the client why
                 # the handshake failed. Ask for more data instead, until the client disconnects or
                 # the handshake times out.
-                self._refusal = error
+                self._refusal = str(error)
                 raise ssl.SSLWantReadError(ssl.SSL_ERROR_WANT_READ, "refused") from error
             raise
         if certificate := self.getpeercert():
@@ -185,14 +196,22 @@ class _Connection(TrackedTls):
             if refusal:
                 # As in etcd, the message says "client" even if a server's certificate is rejected.
                 text = f"client certificate authentication failed: {refusal}"
-                failure = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, text)
-                context.log_refusal(failure, self.remote)
-                raise failure
+                # Keep the error out of this frame's variables, or the two would form a cycle.
+                raise self._log_failed_check(context, text)
             if self.server_side and self.chain is not None:
-                client = Client(certificate, self.chain, self.remote)
-                context.connections.on_client(client)
+                with _reporting(), suppress(ValueError):
+                    self.validity = validity_of(self.getpeercert(binary_form=True) or b"")
+                client = Client(certificate, self.chain, self.remote, self.validity)
+                with _reporting():
+                    context.connections.on_client(client)
                 if context.port == "client":
                     context.connections.check_expiry(client)
+
+    def _log_failed_check(self, context: CheckedContext, text: str) -> ssl.SSLError:
+        """Log a refusal, and return the error to raise for it."""
+        failure = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, text)
+        context.log_refusal(failure, self.remote)
+        return failure
 
     def on_open(self, transport: asyncio.Transport) -> None:
         context = self.context
@@ -216,7 +235,8 @@ class _Connection(TrackedTls):
             if not self.server_side:
                 context.connections.weak_members.add(fingerprint)
             if fingerprint in context.connections.weak_members:
-                context.log_weak_member(certificate, weakness)
+                with _reporting():
+                    context.log_weak_member(certificate, weakness)
                 weakness = ""
         # OpenSSL leaves untrusted issuers in the chain of a certificate that is trusted itself.
         is_listed = verified[0] in (context.connections.checks.authorities or ())
@@ -231,6 +251,15 @@ class _Connection(TrackedTls):
             if len(context.resumable) > _MAX_SESSIONS:
                 del context.resumable[next(iter(context.resumable))]
         return chain
+
+
+@contextmanager
+def _reporting() -> Iterator[None]:
+    """Run code that only reports on a connection. Only the checks may make a connection fail."""
+    try:
+        yield
+    except Exception:
+        log.exception("cannot report on the certificate of a connection, which stays open")
 
 
 @lru_cache(maxsize=64)

@@ -1,13 +1,12 @@
 """Warns, once a day, of each client certificate that is in use and about to expire."""
 
 import logging
-import ssl
-from datetime import UTC, date, datetime
+from datetime import date, datetime
 from typing import Final
 
 from pyetcd.base.certificates.advice import HOW_TO_RENEW_CLIENTS
 from pyetcd.base.certificates.checks import Certificate, common_name_in
-from pyetcd.base.certificates.expiry import Expiry
+from pyetcd.base.certificates.expiry import Expiry, Validity
 from pyetcd.base.parsers.plain_text import plain_text
 from pyetcd.moved import logger_name
 
@@ -23,14 +22,16 @@ class ExpiringClients:
         # The serial numbers and expiry times of the certificates that were named on that day
         self._named: set[tuple[str, str]] = set()
 
-    def check(self, certificate: Certificate, address: str, now: datetime) -> None:
+    def check(
+        self, certificate: Certificate, validity: Validity, address: str, now: datetime
+    ) -> None:
         """Log a warning if the certificate of the client at `address` is due for one."""
         if now.date() != self._day:
             self._day, self._named = now.date(), set()
         serial, _ = key = certificate["serialNumber"], certificate["notAfter"]
         if key in self._named or len(self._named) >= MAX_WARNINGS:
             return
-        start, end = _time(certificate["notBefore"]), _time(certificate["notAfter"])
+        start, end = validity
         name = plain_text(common_name_in(certificate), 100)
         expiry = Expiry(end, f'the client certificate {int(serial, 16):x} of "{name}"')
         if warning := expiry.late_warning(start, now):
@@ -38,7 +39,3 @@ class ExpiringClients:
             log.warning(
                 "%s; it is in use at %s, so renew it (%s)", warning, address, HOW_TO_RENEW_CLIENTS
             )
-
-
-def _time(text: str) -> datetime:
-    return datetime.fromtimestamp(ssl.cert_time_to_seconds(text), UTC)

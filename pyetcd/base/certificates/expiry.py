@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.base.certificates.pem import read_certificates
 
@@ -13,6 +13,9 @@ _LAST_SHARE: Final = 0.1
 # The DER tags of a certificate's optional version, and of a time with a two-digit year
 _VERSION: Final = 0xA0
 _SHORT_TIME: Final = 0x17
+
+# When a certificate begins and expires
+Validity: TypeAlias = tuple[datetime, datetime]
 
 
 class Expiry(NamedTuple):
@@ -49,7 +52,7 @@ def read_expiry(path: str) -> Expiry:
     return Expiry(first, f"certificate {ends.index(first) + 1} of {len(ends)}")
 
 
-def validity_of(certificate: bytes) -> tuple[datetime, datetime]:
+def validity_of(certificate: bytes) -> Validity:
     """Return when a certificate in DER format begins and expires. Raises ValueError.
 
     This avoids the package cryptography, which the standalone client does not have.

@@ -192,6 +192,36 @@ async def test_bug_in_a_certificate_check_affects_one_connection(port: Port, mon
     assert bystander.read() == b"response"
 
 
+@pytest.mark.parametrize("method", ["do_handshake", "read", "write", "unwrap"])
+@virtual
+async def test_interrupt_leaves_nothing_in_the_buffers(port: Port, monkeypatch, method) -> None:
+    """Python runs signal handlers, which may raise anything, after OpenSSL has done its work."""
+
+    class Interrupt(BaseException):
+        pass
+
+    def interrupted(self: ssl.SSLObject, *arguments: Any) -> None:
+        if method == "read":
+            self.write(b"reply")  # as for OpenSSL's own replies
+        with suppress(ssl.SSLWantReadError):
+            getattr(ssl.SSLObject, method)(self, *arguments)
+        raise Interrupt
+
+    async def use(client: Client) -> None:
+        await client.connect()
+        client.server.data_received(client.encrypt(b"request"))
+        client.server.write(b"response")
+        client.server.close()
+
+    with monkeypatch.context() as patch:
+        faulty_class = type("Faulty", (ssl.SSLObject,), {method: interrupted})
+        patch.setattr(port.server, "sslobject_class", faulty_class)
+        faulty = Client(port._replace(buffers=(buffers := TlsBuffers())))
+    with pytest.raises(Interrupt):
+        await use(faulty)
+    assert (faulty.end, buffers.incoming.pending, buffers.outgoing.pending) == ("aborted", 0, 0)
+
+
 @pytest.mark.parametrize("size", [1, 512 << 10, 1_200_000])
 @virtual
 async def test_write_of_any_size_arrives_whole(port: Port, size: int) -> None:

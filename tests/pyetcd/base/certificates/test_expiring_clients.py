@@ -19,18 +19,18 @@ from tests.support.virtual_time import virtual
 NOW = datetime(2030, 1, 1, 12, tzinfo=UTC)
 
 
-def certificate(age: float, left: float, serial: str = "0A", now: datetime = NOW) -> dict:
-    """Return a certificate that has been valid for `age` days, and expires in `left` days."""
-    start, end = (f"{now + timedelta(days):%b %d %H:%M:%S %Y} GMT" for days in (-age, left))
+def certificate(age: float, left: float, serial: str = "0A", now: datetime = NOW) -> tuple:
+    """Return a certificate that is `age` days old and expires in `left` days, and its dates."""
+    start, end = now - timedelta(age), now + timedelta(left)
     subject = ((("commonName", "app\n"),),)
-    return {"serialNumber": serial, "notBefore": start, "notAfter": end, "subject": subject}
+    return {"serialNumber": serial, "notAfter": str(end), "subject": subject}, (start, end)
 
 
 @pytest.mark.parametrize(
     ("age", "left", "warns"), [(700, 31, False), (700, 29, True), (1, 0.5, False), (1, 0.05, True)]
 )
 def test_only_a_certificate_near_its_end_is_named(caplog, age, left, warns):
-    ExpiringClients().check(certificate(age, left), "10.0.0.7:1", NOW)
+    ExpiringClients().check(*certificate(age, left), "10.0.0.7:1", NOW)
     assert ('the client certificate a of "app " expires in' in caplog.text) == warns
     assert ("10.0.0.7:1" in caplog.text) == warns
 
@@ -41,7 +41,7 @@ def test_warnings_are_limited_for_each_day(caplog, monkeypatch):
     for day in range(2):
         caplog.clear()
         for serial in "AABC":
-            clients.check(certificate(700, 5, serial), "", NOW + timedelta(day))
+            clients.check(*certificate(700, 5, serial), "", NOW + timedelta(day))
         assert [line.split()[3] for line in caplog.messages] == ["a", "b"]
 
 
@@ -62,11 +62,33 @@ def test_handshake_checks_the_certificates_of_clients_only(tmp_path, monkeypatch
     assert check.called == (not prefix)
 
 
+@pytest.mark.parametrize(
+    "report",
+    [
+        "pyetcd.base.certificates.connections.validity_of",
+        "pyetcd.base.certificates.expiring_clients.ExpiringClients.check",
+        "on_client",
+    ],
+)
+def test_bug_in_a_report_is_logged_and_fails_no_connection(tmp_path, monkeypatch, caplog, report):
+    ca = Authority(tmp_path)
+    cert, key = ca.issue("app")
+    certificates, bug = port(ca), Mock(side_effect=LookupError)
+    if report == "on_client":
+        certificates.connections.on_client = bug
+    else:
+        monkeypatch.setattr(report, bug)
+    client = tls_context(ca_file=ca.path, cert_file=cert, key_file=key)
+    assert handshake(server_of(certificates), client)
+    assert "LookupError" in caplog.text
+
+
 @virtual
 async def test_open_connection_is_checked_every_day(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("pyetcd.base.certificates.tls.REMIND_SECONDS", 5)
     certificates = port(Authority(tmp_path))
-    client = Client(certificate(700, 5.5, now=datetime.now(UTC)), Mock(), "10.0.0.7:1")
+    details, validity = certificate(700, 5.5, now=datetime.now(UTC))
+    client = Client(details, Mock(), "10.0.0.7:1", validity)
     certificates.connections.clients = lambda: [client]
     certificates.start()
     await asyncio.sleep(10)

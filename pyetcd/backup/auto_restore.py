@@ -1,6 +1,7 @@
 """Lets a starting member consult `--backup-dir`, and restore from it in `auto` mode."""
 
 import asyncio
+import gc
 from collections.abc import Callable
 from functools import partial
 from threading import Event
@@ -15,6 +16,7 @@ from pyetcd.backup.creating import Target
 from pyetcd.backup.errors import BackupError
 from pyetcd.backup.evidence import Comparison, NewestBackup, Survivor
 from pyetcd.backup.newest import find_newest, restore_newest
+from pyetcd.base.system.memory import release_free_memory
 from pyetcd.base.system.side_thread import SideThread, run_to_end
 from pyetcd.config import Config
 from pyetcd.config.backups import BackupConfig
@@ -79,3 +81,6 @@ class AutoRestore:
             await run_to_end("restore", job, stop.set)  # The job may be retrying a request.
         except (BackupError, OSError) as error:
             raise BootstrapError(str(error)) from error
+        # The member is about to load the same data again, and cannot reuse the thread's heap.
+        gc.collect()
+        release_free_memory()

@@ -136,7 +136,9 @@ take-over-data-dir SWITCH false
     in its subdirectory etcd-original
 snapshot-count NUMBER 10000
     number of log entries between snapshots. A lower value shortens restarts but increases disk
-    writes. Unless this flag is set, the log must also reach 16 MiB or 100000 entries
+    writes. The log must also reach about a third of the size of the data and history and, unless
+    this flag is set, 16 MiB. With a memory limit, a snapshot is saved as soon as a restart could
+    not afford a longer log
 snapshot-catchup-entries NUMBER 5000
     number of log entries, up to 16 MiB, kept in memory after a snapshot so that slow followers can
     catch up

@@ -9,17 +9,17 @@ from pyetcd.base.step_size import StepSize
 from pyetcd.server.apply import Applier
 from pyetcd.server.interfaces import RaftNode
 from pyetcd.server.memory.budget import StateBudget
-from pyetcd.server.memory.log_size import ENTRY_BYTES, MAX_KEPT_BYTES, MEMORY_SHARE, fit_to_memory
+from pyetcd.server.memory.log_size import ENTRY_BYTES, MAX_KEPT_BYTES, fit_to_memory, fit_to_restart
 from raft import SnapshotPolicy
 
 # The log size at which a snapshot is due regardless of `--snapshot-count`. With large values, the
 # log could otherwise exhaust memory long before it reaches that count.
 MAX_LOG_BYTES: Final = 64 << 20
-# Unless `--snapshot-count` is set, a snapshot is also delayed until the log has MIN_LOG_BYTES of
-# data or MAX_COUNTS times the default number of entries. Otherwise, a small state that changes
-# quickly would be saved every second.
+# Unless `--snapshot-count` is set, a snapshot is also delayed until the log has MIN_LOG_BYTES.
+# Otherwise, a small state that changes quickly would be saved every second.
 MIN_LOG_BYTES: Final = 16 << 20
-MAX_COUNTS: Final = 10
+# The log grows while a snapshot is written, but normally not to this many times its longest size.
+OVERDUE_FACTOR: Final = 3
 # How much of the log stays in memory for followers that briefly disconnect. A follower that has
 # missed more needs a snapshot.
 KEPT_LOG_BYTES: Final[StepSize] = MAX_KEPT_BYTES
@@ -50,6 +50,10 @@ class MemberSnapshots(SnapshotPolicy):
         self._min_log_bytes = 0 if is_count_given else MIN_LOG_BYTES
         self._is_polling = False
         self._requested_index = 0
+        # The end of the log that this member replays at its start, or 0 until the first check
+        self._replayed_index = 0
+        # The newest snapshot at the time of the last failure, or None if none has failed
+        self._stuck_index: int | None = None
 
     def request(self) -> None:
         """Save a snapshot soon, however short the log is."""
@@ -69,6 +73,24 @@ class MemberSnapshots(SnapshotPolicy):
         """Whether the log still holds `RaiseRevisions`, unless a snapshot has just failed."""
         is_saved = self._node.core.snapshot_index >= self._applier.branch_index
         return not is_saved and self._loop.time() >= self._next_try
+
+    @property
+    def overdue_bytes(self) -> int:
+        """The `replay_bytes` if snapshots fail to keep the log short, and otherwise 0."""
+        has_failed = self._stuck_index == self._node.core.snapshot_index
+        longest = self._longest_log(MAX_LOG_BYTES) * (1 if has_failed else OVERDUE_FACTOR)
+        size = self.replay_bytes()
+        return size if size >= longest else 0
+
+    def on_given_up(self) -> None:
+        super().on_given_up()
+        self._stuck_index = self._node.core.snapshot_index
+
+    def can_save(self) -> bool:
+        # A snapshot in the middle of the replay would slow it down, and be outdated at once.
+        core = self._node.core
+        self._replayed_index = self._replayed_index or core.log.commit_index
+        return core.applied_index >= self._replayed_index
 
     def _save_if_due(self) -> None:
         super()._save_if_due()
@@ -103,14 +125,18 @@ class MemberSnapshots(SnapshotPolicy):
         core = self._node.core
         if core.snapshot_index < max(self._applier.branch_index, self._requested_index):
             return True
-        log_bytes = core.unsnapshotted_bytes
-        entries = core.applied_index - core.snapshot_index
-        is_long = entries >= self._count and (
-            log_bytes >= self._min_log_bytes or entries >= MAX_COUNTS * self._count
-        )
-        # A member whose quota is full must still have enough memory to read its log on restart.
-        least = min(
-            self.least_log_bytes(self._applier.snapshot_bytes),
-            2 * MEMORY_SHARE * self._budget.memory_limit,
-        )
-        return (is_long or log_bytes >= self._fitting(MAX_LOG_BYTES)) and log_bytes >= least
+        has_count = core.applied_index - core.snapshot_index >= self._count
+        wanted = min(self._min_log_bytes, MAX_LOG_BYTES) if has_count else MAX_LOG_BYTES
+        return self.replay_bytes() >= self._longest_log(wanted)
+
+    def _longest_log(self, wanted: int) -> int:
+        """Raise a log size for a large state, but never beyond what its memory can replay."""
+        core, budget, saved_bytes = self._node.core, self._budget, self._applier.snapshot_bytes
+        # A snapshot pays for each key, as a restart does for each entry. That may offset the log's
+        # overhead but not its data, which can hold many operations in few entries.
+        keys_overhead = max(budget.size + budget.history_size - saved_bytes, 0)
+        log_overhead = (core.applied_index - core.snapshot_index) * ENTRY_BYTES
+        offset = min(int(self.least_log_bytes(keys_overhead)), log_overhead)
+        least = int(self.least_log_bytes(saved_bytes)) + offset
+        allowed = fit_to_restart(least, budget.memory_limit, budget.quota - budget.size)
+        return max(self._fitting(wanted), allowed)

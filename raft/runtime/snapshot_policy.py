@@ -26,6 +26,9 @@ class SnapshotNode(Protocol):
 class SnapshotPolicy(ABC):
     """Saves a snapshot when the log has grown too long or has filled the disk."""
 
+    # The approximate memory overhead of an entry, excluding its data
+    ENTRY_BYTES: Final = 200
+
     def __init__(self, node: SnapshotNode) -> None:
         self._loop = asyncio.get_running_loop()
         self._node = node
@@ -38,9 +41,18 @@ class SnapshotPolicy(ABC):
     def is_log_long(self) -> bool:
         """Return whether the log has grown enough to warrant a new snapshot."""
 
+    def replay_bytes(self) -> int:
+        """Return the memory that a restart needs for the entries applied since the last snapshot.
+
+        A restart pays for each entry, in both memory and time, however little data it has.
+        """
+        core = self._node.core
+        size_bytes = core.unsnapshotted_bytes - core.log.size_since(core.applied_index)
+        return size_bytes + (core.applied_index - core.snapshot_index) * self.ENTRY_BYTES
+
     @staticmethod
     def least_log_bytes(snapshot_bytes: int) -> float:
-        """Return how much the log must grow after a snapshot of this size, before the next one.
+        """Return the `replay_bytes` that justify replacing a snapshot of this size.
 
         This keeps snapshot I/O proportional to the writes, however large the state is. The cost is
         that a large state has a long log, all of which is read into memory on restart.

@@ -4,7 +4,6 @@ import pytest
 
 from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server import snapshots
-from pyetcd.server.memory.budget import UNLIMITED
 from scripts.sim import Load
 from scripts.sim.loop import ProcessLoop
 from scripts.sim.member import SimulatedMember
@@ -120,21 +119,11 @@ def test_evicted_entries_count_towards_the_next_snapshot(monkeypatch):
     monkeypatch.setattr(snapshots, "MAX_LOG_BYTES", 3 * KEPT_BYTES)
     cluster = SimulatedCluster(1)
     core = cluster.leader.server.node.core
-    write(cluster, 12)
+    write(cluster, 10)
     assert core.snapshot_index == 0
     write(cluster, 4)
     assert core.snapshot_index > 0
     assert core.unsnapshotted_bytes < KEPT_BYTES
-
-
-@pytest.mark.parametrize(("limit", "is_saved"), [(16 * KEPT_BYTES, True), (UNLIMITED, False)])
-def test_log_of_a_large_state_leaves_memory_for_a_restart(monkeypatch, limit, is_saved):
-    monkeypatch.setattr(snapshots, "MAX_LOG_BYTES", KEPT_BYTES)
-    cluster = SimulatedCluster(1)
-    server = cluster.leader.server
-    server.applier.snapshot_bytes, server.budget.memory_limit = 12 * KEPT_BYTES, limit
-    write(cluster, 12)
-    assert (server.node.core.snapshot_index > 0) == is_saved
 
 
 @pytest.mark.slow

@@ -133,7 +133,7 @@ def test_snapshot_waits_until_the_log_is_half_the_snapshot_size():
 @pytest.mark.every_build
 @pytest.mark.sources_only("changes constants")
 def test_large_values_trigger_a_snapshot_before_the_entry_count(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(snapshots, "MAX_LOG_BYTES", 10_000)
+    monkeypatch.setattr(snapshots, "MAX_LOG_BYTES", 13_000)
     cluster = SimulatedCluster()
     write(cluster, 2, "x" * 4_000)
     assert snapshot_index(cluster) == 0

@@ -322,6 +322,7 @@ class Run:
             self._on_applied,
             self._on_members,
             self._fail,
+            environment.clock,
         )
         introduction = introduce(recovered)
         if settings.digest is not None:
@@ -385,7 +386,12 @@ class Run:
             explain=self.hint,
         )
         self.members = Members(
-            self.node, self.state, self.transport, self.proposals, settings.timeout_seconds
+            self.node,
+            self.state,
+            self.transport,
+            self.proposals,
+            settings.timeout_seconds,
+            _ELECTION_TICKS * settings.heartbeat_seconds,
         )
 
     def _check_proposal(self, kind: int, data: bytes) -> None:

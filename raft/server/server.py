@@ -102,8 +102,10 @@ class Server(Generic[R]):
         application and returns equal bytes or strings if and only if the states are equal.
 
         The server saves a snapshot after `snapshot_entries` entries or `snapshot_bytes` of
-        commands, whichever comes first, but not before the log has a third of the last snapshot's
-        size. It sends heartbeats every `heartbeat_seconds` while it leads, and followers start an
+        commands, whichever comes first. With a large state, it then waits until the log needs a
+        third of the last snapshot's size in memory, or would take a few seconds to replay.
+
+        It sends heartbeats every `heartbeat_seconds` while it leads, and followers start an
         election after missing 10 to 20 of them. `timeout_seconds` applies to calls that are not
         given a `timeout`. `start` waits up to `lock_seconds`, by default `timeout_seconds`, for
         another process to release the directory. `environment` is for tests.

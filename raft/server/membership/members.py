@@ -35,6 +35,7 @@ from raft.membership import (
 )
 from raft.moved import logger_name
 from raft.runtime.node import Node
+from raft.server.membership.catch_up import CatchUp
 from raft.server.membership.directories import KnownDirectories
 from raft.server.membership.releases import Release
 from raft.server.requests.proposals import Proposals
@@ -157,6 +158,7 @@ class Members:
     transport: Transport
     proposals: Proposals
     timeout_seconds: float
+    election_seconds: float
 
     async def add(
         self,
@@ -274,6 +276,7 @@ class Members:
         core = self.node.core
         heard_at = busy_since = loop.time()
         wanted_index = core.log.commit_index
+        catch_up = CatchUp(wanted_index, loop.time(), self.election_seconds)
         while server_id not in core.configuration.voters:
             transport, needed = self.transport, self.state.version
             version = transport.command_version(server_id) if transport.hears(server_id) else 0
@@ -281,7 +284,7 @@ class Members:
                 reason = explain_version(version, needed)
                 raise InvalidRequest(f"server {server_id} cannot join: {reason}")
             asked_at = loop.time()
-            answer, is_busy = await self._find_progress(server_id, url, wanted_index)
+            answer, is_busy = await self._find_progress(server_id, url, catch_up.wanted_index)
             if answer is not None:
                 # The server was alive all this time, even if it was too busy to keep its streams.
                 heard_at += loop.time() - asked_at
@@ -290,9 +293,11 @@ class Members:
                 busy_since = loop.time()
             if on_progress is not None:
                 on_progress(min(applied_index, core.log.last_index), core.log.last_index)
-            has_state = applied_index >= wanted_index
-            if has_state and not votes:
+            if applied_index >= wanted_index and not votes:
                 return
+            has_state = answer is not None and catch_up.is_complete(
+                answer, core.log.commit_index, loop.time()
+            )
             if has_state and version >= needed:
                 try:
                     await self._change(Change(ADD_VOTER, server_id), {}, _STEP_SECONDS)

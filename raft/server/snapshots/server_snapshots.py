@@ -34,7 +34,8 @@ class ServerSnapshots(SnapshotPolicy):
         core = self._node.core
         entries = core.applied_index - core.snapshot_index
         size_bytes = core.unsnapshotted_bytes
-        if size_bytes < self.least_log_bytes(self._state.snapshot_bytes):
+        is_small = self.replay_bytes() < self.least_log_bytes(self._state.snapshot_bytes)
+        if is_small and not self._state.replay_time.is_long:
             return False
         # Postpone the snapshot while a large command is arriving, to avoid saving its parts.
         expected_bytes = self._state.expected_bytes

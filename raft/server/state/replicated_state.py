@@ -29,12 +29,14 @@ from raft.errors import (
 from raft.interfaces import Rejected
 from raft.membership import REMOVE, ConfigChange, decode_change
 from raft.moved import logger_name
+from raft.runtime.real_time import monotonic_ns
 from raft.server.application import MAX_COMMAND_BYTES, Runner, join_chunks
 from raft.server.divergence.consistency_check import CHECK_KEY, ConsistencyCheck, Digests
 from raft.server.divergence.outcomes import REPORT_KEY, Outcomes
 from raft.server.divergence.state_check import STATE_KEY, StateCheck
 from raft.server.state.capture import Capture
 from raft.server.state.parts import KEY_BYTES, PART_KEY, RELEASE_KEY, Parts, find_key
+from raft.server.state.replay_time import ReplayTime
 from raft.types import CONFIG, NORMAL, Configuration, Entry, SnapshotMeta
 
 # The command version is stored as an extra row among the URLs, with this marker as its "URL". The
@@ -101,6 +103,7 @@ class ReplicatedState:
         on_applied: Callable[[], None],
         on_members: Callable[[], None],
         on_failure: Callable[[Exception], None],
+        clock: Callable[[], int] = monotonic_ns,
     ) -> None:
         """Create an empty state.
 
@@ -140,6 +143,7 @@ class ReplicatedState:
         self.was_cancelled = False
         # The size of the application's state in the last snapshot that was read or restored
         self.snapshot_bytes = 0
+        self.replay_time = ReplayTime(clock)
         # Whether the last capture was for a snapshot, not for a comparison
         self._is_for_snapshot = False
         # Committed entries that have not been applied yet. Empty except after a failed command and
@@ -235,7 +239,10 @@ class ReplicatedState:
 
     def _capture_application(self) -> Iterator[bytes]:
         """Capture the application's state, pausing `apply` if commands could alter the chunks."""
+        began_at = self.replay_time.clock()
         chunks, can_change = self._application.capture()
+        if self._is_for_snapshot:
+            chunks = self.replay_time.on_captured(began_at, chunks)
         if can_change:
             chunks = self._capture = Capture(chunks, self._end_capture)
         return chunks
@@ -280,7 +287,9 @@ class ReplicatedState:
         self.removed = set(header.removed)
         self._on_members()
         self._parts.restore(itertools.islice(rest, header.parts))
+        began_at = self.replay_time.clock()
         self._application.restore(self._measure(rest))
+        self.replay_time.on_restored(began_at)
         self._queue.clear()
         self._failure = None
         self.has_advanced.set()
@@ -369,7 +378,12 @@ class ReplicatedState:
 
     def _apply(self, entry: Entry, command: bytes) -> object:
         if entry.index not in self.repaired:
-            result = self._application.apply(entry, command, self._applied_version)
+            replay_time = self.replay_time
+            began_at = replay_time.clock()
+            try:
+                result = self._application.apply(entry, command, self._applied_version)
+            finally:
+                replay_time.applied_nanoseconds += replay_time.clock() - began_at
             if not self._outcomes.has_failed_before(entry.index):
                 return result
             self.repaired.add(entry.index)

@@ -281,15 +281,15 @@ async def test_snapshot_waits_until_the_log_has_a_third_of_its_size(
         await cluster.stop(restarted)
         await cluster.start(restarted)
         before = [other.status().snapshot_index for other in cluster.servers.values()]
-        for _ in range(140):
+        for _ in range(120):
             await server.propose(command)
         await asyncio.sleep(1)
         assert [other.status().snapshot_index for other in cluster.servers.values()] == before
         assert server._find_run().node.core.log.size_since(0) < 30 * len(command)
-        for _ in range(30):
+        for _ in range(20):
             await server.propose(command)
         await asyncio.sleep(1)
-        assert min(other.status().snapshot_index for other in cluster.servers.values()) > 140
+        assert min(other.status().snapshot_index for other in cluster.servers.values()) > 120
 
 
 @pytest.mark.slow

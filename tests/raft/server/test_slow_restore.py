@@ -56,6 +56,31 @@ def test_writes_continue_while_a_second_server_restores(
         assert first.read(first.server.status).servers[2].votes
 
 
+@pytest.mark.slow
+@virtual
+async def test_server_that_fell_behind_during_its_restore_must_catch_up_again() -> None:
+    """The responses imitate a server that needs 15 seconds for each of three snapshots."""
+    async with Cluster(Counter, 1) as cluster:
+        server = await cluster.leader()
+        await cluster.start(2)
+        transport = server._find_run().transport
+        ask, restores = transport.ask, [15, 15, 15]
+
+        async def restore(*arguments: Any, **options: Any) -> str:
+            if not restores or 2 not in server.urls:
+                return await ask(*arguments, **options)
+            snapshot_index = server.status().commit_index
+            for _ in range(restores[-1]):
+                await server.propose(b"1")
+                await asyncio.sleep(1)
+            restores.pop()
+            return str(snapshot_index)
+
+        transport.ask = restore
+        await server.add_server(2, cluster.url(2))
+        assert (restores, server.status().servers[2].votes) == ([], True)
+
+
 @pytest.mark.parametrize(("is_restoring", "index"), [(True, "0"), (False, "7")])
 def test_new_server_reports_only_what_it_has_applied(is_restoring: bool, index: str) -> None:
     hello: Any = SimpleNamespace(text="add_server")

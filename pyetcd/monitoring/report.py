@@ -82,6 +82,8 @@ class Report:
     # The fields of a `LowDisk`, if there is one
     low_directory: str = ""
     low_free_bytes: int = 0
+    # The memory that a restart needs for the log, if snapshots fail to keep it short
+    overdue_log_bytes: int = 0
     # The open file descriptors, and the limit on them
     descriptors: int = 0
     descriptor_limit: int = 0
@@ -286,6 +288,7 @@ class Reporter:
             holds_freed_memory=budget.holds_freed_memory,
             low_directory=low_disk.directory,
             low_free_bytes=low_disk.free_bytes,
+            overdue_log_bytes=server.snapshots.overdue_bytes,
             descriptors=_descriptors(),
             descriptor_limit=descriptor_limit(),
             is_short_of_cpu=cpu.is_short,

@@ -142,7 +142,18 @@ def _memory_issue(name: str, report: Report) -> Issue:
     return Issue(WARNING, "memory", text, "Raise its memory limit, or delete keys.")
 
 
+def _long_log_issue(name: str, report: Report) -> Issue:
+    text = (
+        f"The snapshots of {name} fail or are too slow, so its log keeps growing. A restart would"
+        f" need {size_text(report.overdue_log_bytes)} of memory for it, and may not succeed."
+    )
+    remedy = f"Before you restart {name}, free some space on its data disk, or check that disk."
+    return Issue(WARNING, "long_log", text, remedy)
+
+
 def resource_issues(name: str, report: Report) -> Iterator[Issue]:
+    if report.overdue_log_bytes:
+        yield _long_log_issue(name, report)
     if report.cpu_starved_share:
         text = cpu_meter.describe_starvation(name, report.cpu_starved_share)
         yield Issue(WARNING, "cpu", text, cpu_meter.REMEDY)

@@ -90,6 +90,7 @@ BACKUPS = {"backup_interval": 3600.0, "backup_time": NOW - 60, "changes_interval
         ("memory", {}, {"is_fragmented": True}),
         ("program", {}, {"restart_problem": "python3.11 no longer exists"}),
         ("disk_space", {}, {"low_directory": "/data"}),
+        ("long_log", {}, {"overdue_log_bytes": 1}),
         ("slow_disk", {"disk_seconds": 0.09}, {"disk_seconds": 0.11}),
         (
             "certificate",

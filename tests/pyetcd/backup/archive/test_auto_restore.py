@@ -1,6 +1,7 @@
 """What members without data find in their backup locations, and which of them restores."""
 
 import asyncio
+import gc
 from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock
@@ -20,6 +21,7 @@ from pyetcd.backup.reading import read_member
 from pyetcd.config import parse
 from pyetcd.config.config import IN_MEMORY
 from pyetcd.member.bootstrap import BootstrapError
+from pyetcd.v3.machine.state import V3State
 from raft import DiskStorage, StorageConfig
 from tests.pyetcd.backup.archive.simulated import BackedUpCluster, Storage, flip
 from tests.pyetcd.backup.sample_member import IDENTITY
@@ -83,6 +85,25 @@ def test_restore_needs_all_changes_and_empty_directories(
     ):
         asyncio.run(AutoRestore(config, config.backups).restore(IDENTITY))
     assert DiskStorage.exists(target) == (not obstacle)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("collector_off")
+def test_restored_data_leaves_the_memory_before_the_member_loads_it_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    location = full_backup(tmp_path / "backup", log_of([])).parent
+    config = parse([f"--backup-dir={location}", f"--data-dir={tmp_path / 'data'}"], {})
+
+    def count_states() -> int:
+        return sum(isinstance(thing, V3State) for thing in gc.get_objects())
+
+    gc.collect()
+    before, counts = count_states(), []
+    release = "pyetcd.backup.auto_restore.release_free_memory"
+    monkeypatch.setattr(release, lambda: counts.append(count_states()))
+    asyncio.run(AutoRestore(config, config.backups).restore(IDENTITY))
+    assert counts == [before]
 
 
 def test_failed_comparison_gives_the_reason(tmp_path: Path) -> None:

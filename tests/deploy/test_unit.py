@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import shutil
 import subprocess
 from pathlib import Path
@@ -64,3 +65,26 @@ def test_boot_does_not_wait_for_the_member_but_shutdown_does(unit: Path) -> None
     assert ("Before", "multi-user.target") not in dependencies
     # That would create a cycle with every enabled service that starts after the member.
     assert ("After", "multi-user.target") not in dependencies
+
+
+@pytest.mark.parametrize(
+    ("record", "starts"),
+    [
+        (None, True),
+        ("", True),
+        ("/data\t/\n/wal\t/proc\n/backups\t/proc", True),
+        ("/data\t/\n/backups\t{missing}\n", True),
+        ("{missing}/my data\t{missing}", False),
+        ("/data\t/\n/wal\t{missing}\n/backups\t/\n", False),
+    ],
+)
+def test_start_needs_the_recorded_volumes_except_that_of_the_backups(tmp_path, record, starts):
+    (missing := tmp_path / "my volume").mkdir()
+    if record is not None:
+        (tmp_path / "mounts").write_text(record.format(missing=missing))
+    (line,) = re.findall(r"^ExecStartPre=\+(.*)", UNIT.read_text(), re.MULTILINE)
+    command = shlex.split(line.replace("$$", "$").replace("/etc/pyetcd", str(tmp_path)))
+    variables = os.environ | {"ETCD_BACKUP_DIR": "/backups/"}
+    done = subprocess.run(command, env=variables, capture_output=True, text=True)
+    assert done.returncode == (0 if starts else 1)
+    assert (f"belongs on {missing}, which is not mounted" in done.stderr) != starts

@@ -208,6 +208,31 @@ def test_members_with_lost_mounts_wait_for_them_or_for_the_flag(deployed: Admini
 
 
 @on_both
+def test_old_data_under_a_mount_point_is_served_only_on_purpose(deployed: Administrator) -> None:
+    admin, mount = deployed, "mount --bind /var/volume /var/lib/pyetcd"
+
+    def start_without_volume(host: str) -> None:
+        admin.on(host, "systemctl stop pyetcd; umount /var/lib/pyetcd")
+        admin.on(host, "systemctl start --no-block pyetcd")
+        admin.on(host, "until journalctl -u pyetcd | grep 'waiting for a volume'; do sleep 1; done")
+
+    admin.run("pyetcdctl put color old")
+    admin.everywhere(f"systemctl stop pyetcd; cp -a /var/lib/pyetcd /var/volume; {mount}")
+    admin.run("pyetcd apply; pyetcdctl put color new")
+    for host in HOSTS:
+        start_without_volume(host)
+    admin.fail("pyetcdctl get color")
+    assert "belongs on /var/lib/pyetcd, which is not mounted" in admin.refusal()
+    admin.everywhere(mount)
+    admin.run("pyetcdctl health --wait; pyetcdctl get color | grep new")
+
+    # One member retires its volume, and leaves the old copy behind.
+    admin.on(HOSTS[2], "systemctl stop pyetcd; umount /var/lib/pyetcd; rm -r /var/lib/pyetcd/*")
+    admin.on(HOSTS[2], "cp -a /var/volume/. /var/lib/pyetcd; rm -r /var/volume /etc/pyetcd/mounts")
+    admin.run("pyetcd apply; pyetcdctl health --wait; pyetcdctl get color | grep new")
+
+
+@on_both
 def test_directories_and_owners_are_repaired_but_a_missing_volume_is_not_replaced(
     admin: Administrator, machines: Machines
 ) -> None:

@@ -1,7 +1,8 @@
 """Decides which of a member's directories need a repair, and which lack their volume. Does no I/O.
 
 A missing directory may have been deleted, or may be on a volume that is not mounted. To tell these
-apart, each machine records the mount point on which it has last had each directory.
+apart, each machine records the mount point on which it has last had each directory. The systemd
+unit reads that record too, and does not start the member without the volumes of its data and WAL.
 """
 
 import re
@@ -65,15 +66,17 @@ def describe_repair(directory: Directory) -> str:
 
 
 def describe_unmounted(desired: Desired, installed: Installed) -> Iterator[tuple[str, bool]]:
-    """Yield each problem, and whether it prevents changes, which would write to another disk."""
+    """Yield each problem, and whether it prevents changes, which would use another disk."""
     recorded = _recorded(installed)
     # findmnt escapes the characters that would separate its columns.
     fstab = [
         re.sub(r"\\x(\w\w)", lambda found: chr(int(found[1], 16)), line)
         for line in installed.text("fstab").splitlines()
     ]
+    *required, _ = paths_of(desired.variables)
     for directory in _found(desired, installed):
         path, is_unusable = directory.path, directory.is_missing or directory.state == "foreign"
+        is_unusable |= path in required and _lacks(directory, recorded.get(path, ""))
         if volume := next((mount for mount in fstab if _lacks(directory, mount)), ""):
             remedy = "if it is gone for good, remove it from /etc/fstab"
         elif _lacks(directory, volume := recorded.get(path, "")):

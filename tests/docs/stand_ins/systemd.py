@@ -29,6 +29,20 @@ def publish(**properties: object) -> None:
         (STATE / "new").replace(STATE / name)
 
 
+def environment(unit: dict[str, str]) -> dict[str, str]:
+    variables = {"PATH": os.environ["PATH"], "NOTIFY_SOCKET": "@notify"}
+    for name, text in assignments(Path(unit["EnvironmentFile"])):
+        variables[name] = " ".join(shlex.split(text))
+    return variables
+
+
+def precheck(unit: dict[str, str]) -> int:
+    """Run the unit's `ExecStartPre=+` command, if it has one, and return its exit status."""
+    command = shlex.split(unit.get("ExecStartPre", "true").lstrip("+").replace("$$", "$"))
+    with JOURNAL.open("a") as log:
+        return subprocess.call(command, env=environment(unit), stdout=log, stderr=log)
+
+
 def launch(lines: list[tuple[str, str]]) -> subprocess.Popen[bytes]:
     unit = dict(lines)
     user, state = unit["User"], Path("/var/lib", unit["StateDirectory"])
@@ -42,13 +56,10 @@ def launch(lines: list[tuple[str, str]]) -> subprocess.Popen[bytes]:
     reads_all = "--inh-caps +dac_read_search --ambient-caps +dac_read_search"
     script += f"cd {unit['WorkingDirectory']}\numask {unit['UMask']}\n"
     script += f"exec setpriv --reuid {user} --regid {user} --clear-groups {reads_all} "
-    variables = {"PATH": os.environ["PATH"], "NOTIFY_SOCKET": "@notify"}
-    for name, text in assignments(Path(unit["EnvironmentFile"])):
-        variables[name] = " ".join(shlex.split(text))
     start = unit["ExecStart"]
     with JOURNAL.open("a") as log:
         command = ["unshare", "--mount", "--propagation=slave", "sh", "-ec", script + start]
-        return subprocess.Popen(command, env=variables, stdout=log, stderr=log)
+        return subprocess.Popen(command, env=environment(unit), stdout=log, stderr=log)
 
 
 def run_once(lines: list[tuple[str, str]], stops: int) -> int:
@@ -78,7 +89,7 @@ def main() -> None:
         lines = assignments(STATE / "unit")
         unit = dict(lines)
         final = f"0 {unit.get('SuccessExitStatus', '')} {unit.get('RestartPreventExitStatus', '')}"
-        status = run_once(lines, stops)
+        status = precheck(unit) or run_once(lines, stops)
         publish(MainPID=0, ActiveState="activating")
         if (
             str(status) in final.split()

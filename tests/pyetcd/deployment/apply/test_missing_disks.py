@@ -100,6 +100,19 @@ def test_usable_directory_without_its_volume_is_only_a_warning_that_stays(lab: L
     lab.apply("--uninstall")
 
 
+@pytest.mark.parametrize("state", ["ok", "missing"])
+def test_member_without_its_data_volume_fails_the_run_until_the_record_is_deleted(lab: Lab, state):
+    lab.deploy()
+    host, data = lab.world.host(2), "/var/lib/pyetcd/node2.etcd"
+    host.reports = {"data-directory": f"{data}\n/var/lib/pyetcd\nok"}
+    lab.apply()
+    host.reports = {"data-directory": f"{data}\n/\n{state}"}
+    assert "delete /etc/pyetcd/mounts" in lab.fail().output
+    del host.facts["mounts"]
+    lab.apply()
+    assert host.facts["mounts"] == f"{data}\t/"
+
+
 @pytest.mark.parametrize(("state", "is_created"), [("missing", True), ("nowhere", False)])
 def test_without_a_record_an_empty_parent_may_be_a_mount_point(lab: Lab, state, is_created) -> None:
     lab.deploy()

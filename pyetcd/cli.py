@@ -55,6 +55,7 @@ from raft import (
     DirectoryInUse,
     DirectoryOutdated,
     EtcdLog,
+    HistoryForked,
     RaftError,
     UnsuitableFileSystem,
 )
@@ -97,6 +98,7 @@ _ADVICE: Final[dict[object, str]] = {
     errno.EADDRNOTAVAIL: f"listen on an address of this machine (see {_ADDRESSES})",
     DirectoryInUse: "stop that process, or use another --data-dir",
     DirectoryOutdated: "--initial-cluster-state=auto does that automatically",
+    HistoryForked: 'see "Choose between two histories" in docs/operate/recovery.md',
     EtcdLog: (
         "to convert a single member in place, set --take-over-data-dir"
         " (ETCD_TAKE_OVER_DATA_DIR=true, or take-over-data-dir: true in a --config-file); to copy"
@@ -420,6 +422,8 @@ def die(error: BaseException) -> NoReturn:
     if isinstance(error, OSError):
         where = f"cannot use {error.filename}: " if error.filename is not None else ""
         reason = f"{where}{(error.strerror or str(error)).lower()}; {_DISK_FAILED}"
+    elif isinstance(error, HistoryForked):
+        reason = _with_advice(error)
     elif not isinstance(error, (*STARTUP_ERRORS, BadCommand, Diverged)):
         log.critical("this is a bug, or the memory is damaged", exc_info=error)
     log.critical("pyetcd must stop: %s", reason)

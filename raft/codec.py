@@ -27,6 +27,7 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    LogSummary,
     Poll,
     PollResponse,
     PreVote,
@@ -49,6 +50,7 @@ from raft.types import (
     Configuration,
     Entry,
     HardState,
+    Sample,
     SnapshotMeta,
 )
 
@@ -57,7 +59,9 @@ from raft.types import (
 # new version, because releases that only support version 2 close the connection if a frame contains
 # anything unknown. (Later releases skip what they do not recognize.)
 OLDEST_VERSION: Final = 2
-NEWEST_VERSION: Final = 6
+NEWEST_VERSION: Final = 7
+# The first version in which servers compare their histories
+SUMMARY_VERSION: Final = 7
 # The size limit for frames. Valid frames stay well below it, because the core limits each message
 # to a few MiB of entries.
 MAX_FRAME_BYTES: Final = 256 * 1024 * 1024
@@ -114,7 +118,7 @@ def decode_envelopes(data: bytes) -> list[Envelope]:
     rows = unpack(memoryview(data)[1:])
     if type(rows) is not tuple:
         raise DecodeError("invalid frame: expected an array")
-    envelopes = [_envelope(row) for row in rows]
+    envelopes = [_envelope(row, data[0]) for row in rows]
     return [envelope for envelope in envelopes if envelope is not None]
 
 
@@ -125,7 +129,7 @@ def _row(envelope: Envelope, known: "_Known") -> tuple[object, ...]:
     return (tag, envelope.sender, envelope.recipient, envelope.term, *fields)
 
 
-def _envelope(row: object) -> Envelope | None:
+def _envelope(row: object, version: int) -> Envelope | None:
     """Decode one envelope, or return None if its message type is from a later release."""
     if type(row) is not tuple or len(row) < 4:
         raise DecodeError("invalid envelope: expected an array of at least 4 fields")
@@ -141,7 +145,7 @@ def _envelope(row: object) -> Envelope | None:
     message = layout.kind(
         *[check(value) for check, value in zip(layout.checks, fields, strict=False)]
     )
-    envelope = Envelope(_positive(row[1]), _positive(row[2]), _positive(row[3]), message)
+    envelope = Envelope(_positive(row[1]), _positive(row[2]), _positive(row[3]), message, version)
     if layout.check_all is not None:
         layout.check_all(envelope, message)
     return envelope
@@ -184,6 +188,15 @@ def decode_hard_state(row: object) -> HardState:
     if vote and not term:
         raise DecodeError(f"invalid hard state: a vote for server {vote} in term 0")
     return HardState(term, vote, commit)
+
+
+def decode_samples(rows: object) -> list[Sample]:
+    if type(rows) is not tuple or any(type(row) is not tuple or len(row) != 3 for row in rows):
+        raise DecodeError("invalid samples: expected an array of arrays of 3 fields")
+    samples = [Sample(_positive(row[0]), _positive(row[1]), natural(row[2])) for row in rows]
+    if any(after < before or after.term < before.term for before, after in pairwise(samples)):
+        raise DecodeError("invalid samples: they are not in the order of a log")
+    return samples
 
 
 def pack(value: object) -> bytes:
@@ -393,6 +406,7 @@ _LAYOUTS: Final = (
     _Layout(19, Poll, (_positive,), since=5),
     _Layout(20, PollResponse, (_positive, natural), since=5),
     _Layout(21, ProbeDisk, (), since=5),
+    _Layout(22, LogSummary, (natural, decode_samples, _flag, _flag), since=SUMMARY_VERSION),
 )
 _BY_TAG: Final = {layout.tag: layout for layout in _LAYOUTS}
 

@@ -119,6 +119,21 @@ class LogLost(RaftError):
         )
 
 
+class HistoryForked(RaftError):
+    """The cluster has continued with another history than this server's, so the server stops.
+
+    Its directory stays as it is, and cannot be opened again until an operator has chosen a history.
+    """
+
+    @staticmethod
+    def by_leader(leader: int, raft_index: int) -> "HistoryForked":
+        return HistoryForked(
+            f"the leader, {name_server(leader)}, has another history, which differs from ours by"
+            f" entry {raft_index}, because servers have lost their data or were started from old"
+            " copies. Keep this directory: it may hold the only copy of acknowledged writes"
+        )
+
+
 class DirectoryLost(RaftError):
     """A running server's directory was deleted, moved or replaced."""
 

@@ -12,7 +12,7 @@ from typing import NamedTuple, Protocol
 
 from raft.membership import ConfigChange
 from raft.messages import Envelope
-from raft.types import NO_HARD_STATE, Configuration, Entry, HardState, SnapshotMeta
+from raft.types import NO_HARD_STATE, Configuration, Entry, HardState, Sample, SnapshotMeta
 
 
 @dataclass(slots=True)
@@ -80,6 +80,8 @@ class Recovered:
     snapshot: SnapshotMeta | None = None
     # The consecutive entries that follow `snapshot`. The last ones may be uncommitted.
     entries: list[Entry] = field(default_factory=list)
+    # Samples of the entries that `snapshot` covers, as far as they are known.
+    samples: list[Sample] = field(default_factory=list)
 
 
 class Storage(Protocol):

@@ -12,10 +12,10 @@ replies with its own term, or ignores the message. The only exceptions are `PreV
 Start reading at `Append` and its responses, which replicate the log.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
-from raft.types import Entry, SnapshotMeta
+from raft.types import Entry, Sample, SnapshotMeta
 
 # ---------------------------------------------------------------------------------- elections
 
@@ -267,6 +267,19 @@ class CommandVersion:
     version: int  # >= 1; the newest supported command version, as defined by the application
 
 
+@dataclass(slots=True)
+class LogSummary:
+    """Describes the sender's log, so that the recipient can tell whether they share one history.
+
+    `raft.runtime.history_check` handles it, so the core never sees it.
+    """
+
+    commit: int  # >= 0; the sender's commit index
+    samples: list[Sample]  # in the order of the log, up to its last entry
+    is_leader: bool  # whether the sender leads the envelope's term
+    wants_reply: bool  # whether the sender is waiting for the recipient's summary
+
+
 Message: TypeAlias = (
     PreVote
     | PreVoteResponse
@@ -289,6 +302,7 @@ Message: TypeAlias = (
     | ReadIndex
     | ReadIndexResponse
     | CommandVersion
+    | LogSummary
 )
 
 
@@ -300,3 +314,5 @@ class Envelope:
     recipient: int  # >= 1; equal to `sender` for a server's own votes and acknowledgements
     term: int  # >= 1; the sender's term, except in `PreVote` and a granted `PreVoteResponse`
     message: Message
+    # The protocol version of the frame in which it arrived, or 0 if it was never encoded
+    version: int = field(default=0, compare=False, repr=False)

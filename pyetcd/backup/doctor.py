@@ -203,8 +203,9 @@ def _log_findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterat
         path, start, stop = found.torn
         yield Finding(
             Level.NOTICE,
-            f"{path}: the last record is incomplete after a crash (bytes {start} to {stop}); it was"
-            " never acknowledged, and the next start removes it",
+            f"{path}: the last record is incomplete (bytes {start} to {stop}), and the next start"
+            " removes it; after a crash, that loses no acknowledged write, but after a clean stop,"
+            " it means that the disk has lost data",
         )
     if found.damage is not None:
         yield Finding(
@@ -228,6 +229,13 @@ def _log_findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterat
             Level.WRONG,
             "two clusters claim this member",
             f"start it without data, or stop the other cluster and delete {conflict}",
+        )
+    if found.is_forked:
+        yield Finding(
+            Level.WRONG,
+            "the cluster has another history, so this directory may hold the only copy of"
+            " acknowledged writes",
+            'keep it, and see "Choose between two histories" in docs/operate/recovery.md',
         )
     if found.is_outdated:
         yield Finding(

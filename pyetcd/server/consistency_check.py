@@ -48,8 +48,9 @@ class Diverged(Exception):
         super().__init__(
             f"the state of this member at entry {raft_index} (digest {own:08x}) is not that of the "
             f"majority ({others:08x}): its memory or its files are damaged, or pyetcd has a bug. "
-            "Restart the member; if this happens again, remove the member and add it again with an "
-            "empty data directory, see docs/operate/recovery.md"
+            "Restart the member; if this happens again, replace it, but keep its data directory, "
+            "which may hold the only copy of acknowledged writes if other members have lost "
+            "theirs; see docs/operate/recovery.md"
         )
         self.raft_index = raft_index
 

@@ -23,6 +23,9 @@ class RaftNode(Protocol):
     @property
     def disk_durations(self) -> DiskDurations: ...
 
+    @property
+    def forked_peers(self) -> list[int]: ...
+
     # The number of heartbeats that were sent a whole interval late
     late_heartbeats: int
 

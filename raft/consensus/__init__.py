@@ -10,7 +10,8 @@ Reading order:
 2. `elections.py` implements the term and voting rules, and is the only place where roles change.
 3. `core.py` decides what must be on disk before a message is sent, and when to apply an entry.
 4. `log.py`, `replicator.py`, `progress.py`, `quorum.py`, `lag.py`, `linearizable_reads.py` and
-   `leadership_transfer.py` are the building blocks that the roles use.
+   `leadership_transfer.py` are the building blocks that the roles use. `samples.py` describes a
+   log's history, for comparison with other logs.
 5. `invariants.py` lists the invariants, which the tests and the simulation check after each step.
 
 For an introduction to the concepts, with commands that you can try, see raft/lab/learn-raft.md.

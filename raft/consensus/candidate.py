@@ -35,6 +35,7 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    LogSummary,
     Poll,
     PollResponse,
     PreVote,
@@ -126,7 +127,7 @@ class Candidate:
                 pass  # only a leader receives these
             case Poll() | PollResponse() | ProbeDisk():
                 pass  # these only concern a server that has a leader
-            case PreVote() | Vote() | ProposeReject() | CommandVersion():
+            case PreVote() | Vote() | ProposeReject() | CommandVersion() | LogSummary():
                 raise AssertionError(f"Elections handles {envelope.message}")
             case unreachable:
                 assert_never(unreachable)

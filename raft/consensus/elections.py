@@ -30,6 +30,7 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    LogSummary,
     Poll,
     PollResponse,
     PreVote,
@@ -91,8 +92,8 @@ class Elections:
             state.rejected += [
                 Rejected(kind, data, message.reason) for kind, data in message.proposals
             ]
-        elif isinstance(message, CommandVersion):
-            return  # the transport handles this
+        elif isinstance(message, (CommandVersion, LogSummary)):
+            return  # the transport and the runtime handle these
         elif isinstance(message, (VoteResponse, PreVoteResponse)):
             self._learn_commit(envelope.sender, EntryID(message.commit_index, message.commit_term))
         if envelope.term != state.term and not self._match_term(envelope):
@@ -199,6 +200,7 @@ class Elections:
                 | ReadIndex()
                 | ReadIndexResponse()
                 | CommandVersion()
+                | LogSummary()
             ):
                 pass
             case unreachable:

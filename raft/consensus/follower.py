@@ -30,6 +30,7 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    LogSummary,
     Poll,
     PollResponse,
     PreVote,
@@ -142,7 +143,7 @@ class Follower:
                 self.state.is_probe_wanted = True
             case PreVoteResponse() | VoteResponse():
                 pass  # the election is over
-            case PreVote() | Vote() | ProposeReject() | CommandVersion():
+            case PreVote() | Vote() | ProposeReject() | CommandVersion() | LogSummary():
                 raise AssertionError(f"Elections handles {envelope.message}")
             case unreachable:
                 assert_never(unreachable)

@@ -46,6 +46,7 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    LogSummary,
     Poll,
     PollResponse,
     PreVote,
@@ -246,7 +247,7 @@ class Leader:
                 self.state.is_probe_wanted = True
             case ReadIndexResponse() | Poll():
                 pass  # only the leader of this term sends these
-            case PreVote() | Vote() | ProposeReject() | CommandVersion():
+            case PreVote() | Vote() | ProposeReject() | CommandVersion() | LogSummary():
                 raise AssertionError(f"Elections handles {envelope.message}")
             case unreachable:
                 assert_never(unreachable)

@@ -21,7 +21,8 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Final
 
-from raft.types import NO_ENTRY, NORMAL, Entry, EntryID
+from raft.consensus.samples import add_samples, sample_of
+from raft.types import NO_ENTRY, NORMAL, Entry, EntryID, Sample
 
 # The approximate encoded size of an entry's fields other than its data. Counting it ensures that
 # the byte limits also bound the number of empty entries.
@@ -45,6 +46,7 @@ class Log:
     __slots__ = (
         "_byte_ends",
         "_entries",
+        "_samples",
         "applied_index",
         "base",
         "base_time",
@@ -66,6 +68,7 @@ class Log:
         entries: Sequence[Entry] = (),
         commit_index: int,
         applied_index: int,
+        samples: Sequence[Sample] = (),
     ) -> None:
         # The entry before the first one in memory, or NO_ENTRY if nothing has been compacted.
         self.base = base
@@ -76,6 +79,9 @@ class Log:
         self.commit_index = commit_index
         self.applied_index = applied_index
         self._entries: list[Entry] = []
+        # What remains of the compacted entries
+        self._samples: list[Sample] = []
+        self.adopt_samples(samples)
         # Cumulative entry sizes, starting at base. The size of a range is then a subtraction, and a
         # binary search finds how many entries fit in a message. An array uses a fifth of the memory
         # of a list.
@@ -207,7 +213,25 @@ class Log:
         position = min(max(raft_index, self.base.index), self.last_index) - self.base.index
         return self._byte_ends[-1] - self._byte_ends[position]
 
+    def samples(self, last_index: int) -> list[Sample]:
+        """Return the samples of the log up to last_index; see `raft.consensus.samples`."""
+        samples = [sample for sample in self._samples if sample.index <= last_index]
+        add_samples(samples, self._entries, last_index - self.base.index)
+        return samples
+
+    def samples_at(self, indexes: list[int]) -> list[Sample]:
+        """Return a sample of each of these entries that is in memory."""
+        positions = [raft_index - self.first_index for raft_index in indexes]
+        return [sample_of(self._entries[at]) for at in positions if 0 <= at < len(self._entries)]
+
     # --------------------------------------------------------------------------------- changes
+
+    def adopt_samples(self, samples: Sequence[Sample]) -> None:
+        """Take the samples of the compacted entries from a log that is known to contain `base`."""
+        base = self.base
+        self._samples = [sample for sample in samples if sample.index <= base.index]
+        if base.index > (self._samples[-1].index if self._samples else 0):
+            self._samples.append(Sample(base.index, base.term, 0))
 
     def append(self, entry: Entry) -> None:
         """Append an entry.
@@ -252,7 +276,9 @@ class Log:
         before it applies anything else.
         """
         assert base.index > self.commit_index, f"snapshot {base}, commit {self.commit_index}"
+        samples = self.samples(self.commit_index)
         self.base, self.base_time = base, base_time
+        self.adopt_samples(samples)
         self._entries.clear()
         self._byte_ends = array("q", [0])
         self.last_index = self.stable_index = self.writing_index = base.index
@@ -338,6 +364,7 @@ class Log:
             return
         last = self._entries[count - 1]
         self.base, self.base_time = EntryID(raft_index, last.term), last.time
+        add_samples(self._samples, self._entries, count)
         del self._entries[:count]
         del self._byte_ends[:count]
 

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Protocol, TypeAlias
 
 from raft.durations import DiskDurations
-from raft.errors import CaptureFailed, DirectoryLost
+from raft.errors import CaptureFailed, DirectoryLost, HistoryForked, LogLost
 from raft.interfaces import Write
 from raft.runtime import real_time as time
 from raft.runtime.driver import Driver
@@ -27,7 +27,7 @@ from raft.storage.disk import DiskStorage
 from raft.storage.filesystem import NoRoom, is_full, warn_if_for_development
 from raft.storage.snapshots import SnapshotWriter
 from raft.threads import WorkerThread
-from raft.types import SnapshotMeta, StepSize
+from raft.types import Sample, SnapshotMeta, StepSize
 
 # How often a full disk is checked for free space.
 ROOM_SECONDS = 1.0
@@ -159,18 +159,25 @@ class ThreadedStorage:
     def write(self, write: Write, done: Callable[[], None]) -> None:
         self._wal_thread.submit(partial(self._write, write), partial(self._end, write, done))
         if write.snapshot is not None:
+            self._save_samples(write.snapshot, is_logged=False)
             # A snapshot from the leader is already durable, so remove the files that it supersedes.
             self._release(write.snapshot)
 
-    def record_log_lost(self) -> None:
-        """Mark the log as outdated, so that a restart does not use it.
+    def record_unusable(self, error: LogLost | HistoryForked) -> None:
+        """Mark the log as outdated or forked, so that a restart does not use it.
 
         This blocks instead of using the WAL thread, because the process may be about to exit.
         """
         try:
-            self._disk.record_log_lost()
-        except OSError as error:
-            log.error("cannot mark %s as outdated; do not reuse it: %s", self._disk.wal_path, error)
+            if isinstance(error, LogLost):
+                self._disk.record_log_lost()
+            else:
+                self._disk.record_fork()
+        except OSError as failure:
+            kind = "outdated" if isinstance(error, LogLost) else "forked"
+            log.error(
+                "cannot mark %s as %s; do not reuse it: %s", self._disk.wal_path, kind, failure
+            )
 
     def explain(self, error: BaseException) -> BaseException:
         """Return DirectoryLost if that is why a file was not found, and otherwise `error`."""
@@ -299,6 +306,10 @@ class ThreadedStorage:
                 if not batch:
                     break
                 await run(writer.write_all, batch)
+            # A later snapshot from the leader may have overtaken this one.
+            core = self.driver.core
+            if not core.restoring and meta.index > core.snapshot_index:
+                self._save_samples(meta, is_logged=core.log.stable_index >= meta.index)
             written = time.perf_counter()
             await run(writer.commit)
         except Exception as error:
@@ -335,6 +346,18 @@ class ThreadedStorage:
             if not 0 < len(chunk) < LARGE_CHUNK_BYTES or self._clock() >= deadline:
                 break
         return batch
+
+    def _save_samples(self, meta: SnapshotMeta, *, is_logged: bool) -> None:
+        """Queue a write of the samples up to a snapshot in the snapshot thread."""
+        if not self._stopping:
+            samples = self.driver.core.log.samples(meta.index)
+            _ = self._snapshot_thread.run(self._write_samples, meta, samples, is_logged)
+
+    def _write_samples(self, meta: SnapshotMeta, samples: list[Sample], is_logged: bool) -> None:
+        try:
+            self._disk.save_samples(meta, samples, is_logged=is_logged)
+        except OSError as error:
+            log.warning("cannot save the samples by which a forked history is detected: %s", error)
 
     def _release(self, meta: SnapshotMeta) -> None:
         """Remove old files in the snapshot thread, so that log writes are not delayed."""

@@ -16,13 +16,14 @@ from raft.consensus.config import CoreConfig
 from raft.consensus.core import Core
 from raft.consensus.state import CheckProposal, accept_proposal
 from raft.durations import DiskDurations
-from raft.errors import LogLost, RaftError, Stopped, show_id
+from raft.errors import HistoryForked, LogLost, RaftError, Stopped, show_id
 from raft.interfaces import Recovered, StateMachine, Transport
 from raft.membership import ConfigChange
 from raft.messages import Envelope
 from raft.runtime.batching import Batcher
 from raft.runtime.disk_threads import DiskThread, Job, OnFailure, StartWorker, ThreadedStorage
 from raft.runtime.driver import CATCH_UP_ENTRIES, Driver, ReadDone
+from raft.runtime.history_check import HistoryCheck
 from raft.runtime.ticker import Ticker
 from raft.storage.disk import DiskStorage
 
@@ -106,10 +107,11 @@ class Node:
             logger or logging.getLogger("raft"),
             check_proposal,
         )
+        self._history = HistoryCheck(self.core, transport, clock)
         self._driver = self._storage.driver = Driver(
             self.core,
             self._storage,
-            transport,
+            self._history,
             machine,
             first_context=rng.getrandbits(62) + 1,
             read_retry_ticks=config.election_ticks,
@@ -212,6 +214,16 @@ class Node:
                 )
             await asyncio.sleep(self._tick_seconds / 10)
 
+    def save_commit_index(self) -> None:
+        """Start writing the commit index, so that a restart applies all that is committed now.
+
+        Call this before a planned `stop`, and the server will notice if the cluster loses even
+        its last entries.
+        """
+        if len(self.core.configuration.servers) > 1:
+            self.core.save_commit_index()
+            self._enter(self._driver.pump)
+
     async def stop(self) -> None:
         """Stop the timer, finish pending writes and close the disk.
 
@@ -226,17 +238,18 @@ class Node:
     def receive(self, envelopes: list[Envelope]) -> None:
         """Handle messages from other servers.
 
-        Calls `on_failure` if the messages reveal that this server has lost part of its log.
-        Responses are sent with the pending batch of proposals, or immediately if there is none.
+        Calls `on_failure` if the messages reveal that this server has lost part of its log, or
+        that the leader has another history. Responses are sent with the pending batch of proposals,
+        or immediately if there is none.
         """
         if self._stopped:
             return
         try:
             self._ticker.catch_up()
-            self._driver.step(envelopes)
+            self._history.step(envelopes)
         except Exception as error:
-            if isinstance(error, LogLost):
-                self._storage.record_log_lost()
+            if isinstance(error, (LogLost, HistoryForked)):
+                self._storage.record_unusable(error)
             self._fail(error)
             return
         if not self._armed:
@@ -248,6 +261,7 @@ class Node:
 
     def report_reachable(self, server_id: int) -> None:
         """Report a new connection to a server, so that what it has missed is sent immediately."""
+        self._enter(partial(self._history.greet, server_id))
         if self.core.leader in (server_id, 0):
             self._driver.retry_reads()
         if server_id in self._snapshot_waits:
@@ -299,6 +313,11 @@ class Node:
     def disk_durations(self) -> DiskDurations:
         """Latency statistics for all disk writes so far."""
         return self._storage.durations
+
+    @property
+    def forked_peers(self) -> list[int]:
+        """The servers that this one ignores, because they have another history."""
+        return self._history.forked_peers
 
     def wait_for_log(self, done: Callable[[], None]) -> None:
         """Call `done` once all pending log writes finish, which is never if the disk hangs."""

@@ -198,6 +198,7 @@ class Run:
     async def close(self) -> None:
         if self._settings.certificates is not None:
             self._settings.certificates.stop()
+        self.node.save_commit_index()
         await self.transport.stop()
         self.snapshots.stop()
         await self.node.stop()

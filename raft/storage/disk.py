@@ -4,6 +4,8 @@
     DIRECTORY/member/snap/      snapshots, see `raft.storage.snapshots`
     DIRECTORY/member/wal/       the log, see `raft.storage.wal`; it has a LOCK too
     DIRECTORY/member/wal/OUTDATED   exists if the log is known to lack acknowledged entries
+    DIRECTORY/member/wal/FORKED     exists if the cluster is known to have another history
+    DIRECTORY/member/samples        see `raft.storage.sample_file`
 
 The log may be in a separate directory. All `DiskStorage` methods block. `write_blocking`,
 `make_room` and `check_location` must be called from a single thread; the rest work from any thread.
@@ -22,6 +24,7 @@ from raft.codec import Batch
 from raft.errors import (
     DirectoryOutdated,
     EtcdLog,
+    HistoryForked,
     RaftError,
     UnknownFormat,
     UnrecognizedLog,
@@ -32,15 +35,18 @@ from raft.membership import ADD_VOTER, Change, ConfigChange, encode_change
 from raft.storage.filesystem import TEMPORARY, DiskFiles, Files, NoRoom
 from raft.storage.location import Location
 from raft.storage.recovery import recover
+from raft.storage.sample_file import read_samples, write_samples
 from raft.storage.segment import MAGIC
 from raft.storage.snapshots import MAGIC as SNAPSHOT_MAGIC
 from raft.storage.snapshots import SnapshotReceiver, Snapshots, SnapshotWriter
 from raft.storage.wal import SEGMENT_BYTES, Wal, list_segments
-from raft.types import CONFIG, Entry, HardState, SnapshotMeta
+from raft.types import CONFIG, Entry, HardState, Sample, SnapshotMeta
 
 LOCK: Final = "LOCK"
 # The file that marks a log as outdated. It is empty so that it can be created on a full disk.
 OUTDATED: Final = "OUTDATED"
+# The file that marks a log whose committed entries the cluster contradicts. It is empty too.
+FORKED: Final = "FORKED"
 # Every etcd log file has these bytes at offset 8: the type and checksum of its first record.
 _ETCD: Final = b"\x08\x04\x10"
 
@@ -84,6 +90,11 @@ class StorageConfig:
     def snapshot_path(self) -> Path:
         """The directory where snapshots are stored."""
         return self.directory / "member" / "snap"
+
+    @property
+    def samples_path(self) -> Path:
+        """The file with the samples of the compacted entries."""
+        return self.directory / "member" / "samples"
 
 
 class DiskStorage:
@@ -147,12 +158,18 @@ class DiskStorage:
         """Open an existing server's storage, and return it along with the recovered state.
 
         Raises DirectoryInUse if it is locked, and OSError if I/O fails. If the files are unusable,
-        raises UnknownFormat, DirectoryOutdated, CorruptRecord or Unrecoverable. Pass
+        raises UnknownFormat, HistoryForked, DirectoryOutdated, CorruptRecord or Unrecoverable. Pass
         `allow_outdated` only to seed a new cluster, and call `clear_outdated` once that is done.
         """
         files = files or DiskFiles()
         with lock_directories(files, config) as locks:
-            if not allow_outdated and _is_outdated(files, config):
+            if not allow_outdated and _is_marked(files, config, FORKED):
+                raise HistoryForked(
+                    f"an earlier run found that the cluster has another history than"
+                    f" {config.directory}, and recorded that in {config.wal_path / FORKED}. Keep"
+                    " this directory: it may hold the only copy of acknowledged writes"
+                )
+            if not allow_outdated and _is_marked(files, config, OUTDATED):
                 raise DirectoryOutdated(
                     f"{config.directory} is an old copy that lacks acknowledged entries, so it must"
                     " not vote again; replace it as if its disk were lost"
@@ -171,6 +188,9 @@ class DiskStorage:
             )
             try:
                 recovered, replaced = recover(image, snapshot, metadata)
+                recovered.samples = read_samples(
+                    files, config.samples_path, recovered, is_logged=not replaced
+                )
                 if replaced:
                     wal.write(Batch(snapshot, [], recovered.hard_state))
             except BaseException:
@@ -181,28 +201,25 @@ class DiskStorage:
     @staticmethod
     def mark_outdated(config: StorageConfig, files: Files | None = None) -> None:
         """Make `open` refuse this log from now on. Raises OSError."""
-        files = files or DiskFiles()
-        if not _is_outdated(files, config):
-            files.close(files.create(config.wal_path / OUTDATED))
-        files.flush_directory(config.wal_path)
+        _mark(files or DiskFiles(), config, OUTDATED)
 
     @staticmethod
     def clear_outdated(config: StorageConfig, files: Files | None = None) -> bool:
-        """Undo `mark_outdated`, so that this log can seed a new cluster.
+        """Undo `mark_outdated` and `record_fork`, so that this log can seed a new cluster.
 
         Returns whether the log was marked. Raises OSError.
         """
         files = files or DiskFiles()
-        was_outdated = _is_outdated(files, config)
-        if was_outdated:
-            files.remove(config.wal_path / OUTDATED)
+        marks = [mark for mark in (OUTDATED, FORKED) if _is_marked(files, config, mark)]
+        for mark in marks:
+            files.remove(config.wal_path / mark)
             files.flush_directory(config.wal_path)
-        return was_outdated
+        return bool(marks)
 
     @property
     def is_outdated(self) -> bool:
         """Whether the log is marked as outdated. Raises OSError."""
-        return _is_outdated(self._files or DiskFiles(), self._config)
+        return _is_marked(self._files or DiskFiles(), self._config, OUTDATED)
 
     @property
     def wal_path(self) -> Path:
@@ -240,6 +257,18 @@ class DiskStorage:
     def record_log_lost(self) -> None:
         """Mark this log as outdated, so that `open` refuses it from now on. Raises OSError."""
         self.mark_outdated(self._config, self._files)
+
+    def record_fork(self) -> None:
+        """Mark this log as another history than the cluster's, which `open` then refuses.
+
+        Raises OSError.
+        """
+        _mark(self._files or DiskFiles(), self._config, FORKED)
+
+    def save_samples(self, meta: SnapshotMeta, samples: list[Sample], *, is_logged: bool) -> None:
+        """Describe the log as of a snapshot; see `raft.storage.sample_file`. Raises OSError."""
+        files, path = self._files or DiskFiles(), self._config.samples_path
+        write_samples(files, path, meta, samples, is_logged=is_logged)
 
     @property
     def wants_room(self) -> bool:
@@ -384,8 +413,14 @@ def _check_snapshots(files: Files, config: StorageConfig) -> None:
                 raise UnknownFormat(f"{path} {describe_format(magic, SNAPSHOT_MAGIC)}")
 
 
-def _is_outdated(files: Files, config: StorageConfig) -> bool:
-    return config.wal_path / OUTDATED in files.list_directory(config.wal_path)
+def _is_marked(files: Files, config: StorageConfig, mark: str) -> bool:
+    return config.wal_path / mark in files.list_directory(config.wal_path)
+
+
+def _mark(files: Files, config: StorageConfig, mark: str) -> None:
+    if not _is_marked(files, config, mark):
+        files.close(files.create(config.wal_path / mark))
+    files.flush_directory(config.wal_path)
 
 
 def _check_new(files: Files, config: StorageConfig) -> None:

@@ -13,9 +13,10 @@ from pathlib import Path
 
 from raft.errors import CorruptRecord
 from raft.interfaces import Recovered
-from raft.storage.disk import LOCK, OUTDATED, StorageConfig, check_format, lock_directories
+from raft.storage.disk import FORKED, LOCK, OUTDATED, StorageConfig, check_format, lock_directories
 from raft.storage.filesystem import TEMPORARY, DiskFiles, is_locked
 from raft.storage.recovery import Unrecoverable, recover
+from raft.storage.sample_file import read_samples
 from raft.storage.segment import decode_head
 from raft.storage.snapshots import Snapshots, read_snapshot, verify
 from raft.storage.wal import SPARE, Segment, list_segments, load
@@ -47,6 +48,8 @@ class Inspection:
     metadata: bytes = b""
     # Whether the log is known to lack acknowledged entries. If so, the server refuses to start.
     is_outdated: bool = False
+    # Whether the cluster is known to have another history. If so, the server refuses to start.
+    is_forked: bool = False
 
 
 def inspect_storage(config: StorageConfig) -> Inspection:
@@ -73,8 +76,9 @@ def inspect_storage(config: StorageConfig) -> Inspection:
             found.broken.append(error)
     found.segments = list_segments(files, config.wal_path)
     if found.segments:
-        _inspect_log(files, found)
+        _inspect_log(files, config, found)
         found.is_outdated = (config.wal_path / OUTDATED).exists()
+        found.is_forked = (config.wal_path / FORKED).exists()
     return found
 
 
@@ -128,6 +132,10 @@ def truncate_log(config: StorageConfig, damage: CorruptRecord, backup: Path) -> 
     for segment, copy in zip(segments[at:], copies, strict=True):
         _write(files, files.create(copy), files.read(segment.path), 0)
     files.flush_directory(backup)
+    if config.samples_path.exists():
+        # It would report the truncated log as incomplete.
+        files.remove(config.samples_path)
+        files.flush_directory(config.samples_path.parent)
     # Remove the newest file first, so that a crash cannot leave a gap in the file numbers. Any
     # files before a gap would be ignored at startup.
     for segment in reversed(segments[at + keep :]):
@@ -139,7 +147,7 @@ def truncate_log(config: StorageConfig, damage: CorruptRecord, backup: Path) -> 
     return copies
 
 
-def _inspect_log(files: DiskFiles, found: Inspection) -> None:
+def _inspect_log(files: DiskFiles, config: StorageConfig, found: Inspection) -> None:
     newest = found.snapshots[0] if found.snapshots else None
     try:
         image, reader = load(files, found.segments, newest.index if newest is not None else 0)
@@ -151,7 +159,9 @@ def _inspect_log(files: DiskFiles, found: Inspection) -> None:
         found.torn = (Path(reader.path), *torn)
     found.metadata = reader.head.metadata
     try:
-        found.recovered, _ = recover(image, newest, reader.head.metadata)
+        recovered, replaced = recover(image, newest, reader.head.metadata)
+        read_samples(files, config.samples_path, recovered, is_logged=not replaced)
+        found.recovered = recovered
     except Unrecoverable as error:
         found.contradiction = error
 

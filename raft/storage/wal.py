@@ -9,7 +9,8 @@ What a crash can leave behind, and how `open` handles it:
 2. While creating a later segment: possibly a `.tmp` file, which is removed. A segment is complete
    and durable before it is renamed into place.
 3. During a write: a torn record at the end of the last segment, with some sectors still zero. It
-   was never acknowledged, and is overwritten with zeros. A complete record is kept.
+   was never acknowledged, and is overwritten with zeros. A complete record is kept. Damage that
+   zeroes the end of the log looks the same.
 4. While purging segments: a gap in their numbers. Segments before the gap are ignored.
 
 Anything else is corruption, and `open` rejects the log; see `SegmentReader.find_torn`. After a
@@ -342,8 +343,9 @@ class Wal:
         if torn is not None:
             start, stop = torn
             log.warning(
-                "discarded an incomplete record at the end of %s (bytes %d to %d); it was never"
-                " acknowledged",
+                "discarded an incomplete record at the end of %s (bytes %d to %d); after a crash,"
+                " that loses no acknowledged write, but after a clean stop, it means that the disk"
+                " has lost data",
                 path,
                 start,
                 stop,

@@ -60,6 +60,7 @@ COMPILED = {
         "raft/storage/wal.py",
         "raft/runtime/disk_threads.py",
         "raft/runtime/ticker.py",
+        "raft/runtime/history_check.py",
         "raft/runtime/node.py",
         "raft/transport/stream.py",
         "raft/transport/channel.py",

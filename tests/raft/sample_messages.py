@@ -9,6 +9,7 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    LogSummary,
     Message,
     Poll,
     PollResponse,
@@ -25,7 +26,7 @@ from raft.messages import (
     VoteResponse,
 )
 from raft.transport.handshake import Hello
-from raft.types import CONFIG, NOOP, NORMAL, Configuration, Entry, SnapshotMeta
+from raft.types import CONFIG, NOOP, NORMAL, Configuration, Entry, Sample, SnapshotMeta
 
 META = SnapshotMeta(9, 2, Configuration((1, 2**64 - 1), (1, 5), (7,), (5,)), 2**63 - 1)
 # One of each class, in the order of their tags.
@@ -51,6 +52,7 @@ MESSAGES: list[Message] = [
     Poll(8),
     PollResponse(8, 0),
     ProbeDisk(),
+    LogSummary(4, [Sample(3, 1, 0), Sample(4, 2, 2**32 - 1)], True, False),
 ]
 
 

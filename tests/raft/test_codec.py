@@ -109,8 +109,8 @@ E63 = (5, 3, 1, b"x", 7)
     ("data", "problem"),
     [
         (b"", "version none"),
-        (b"\x01\x90", "version 1: expected 2 to 6"),
-        (b"\x07\x90", "version 7: expected 2 to 6"),
+        (b"\x01\x90", "version 1: expected 2 to 7"),
+        (b"\x08\x90", "version 8: expected 2 to 7"),
         (b"\x02", "invalid msgpack"),
         (b"\x02\x90\x90", "invalid msgpack"),
         (b"\x02\xc1", "invalid msgpack"),

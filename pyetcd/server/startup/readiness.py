@@ -207,6 +207,11 @@ class Readiness:
             return "its disk has no space for the entries that it has missed; free some (see df)"
         if leader:
             return f"it is still copying the log of the leader {leader:x}"
+        if forked := self._node.forked_peers:
+            return (
+                f'its history differs from that of {self._describe(forked)}; see "Choose between'
+                ' two histories" in docs/operate/recovery.md'
+            )
         own, peers = self._member_id, self._peers
         voters = self._node.core.configuration.voters or peers.peer_ids
         # Ignore rejections by former voters, such as a member that has been replaced.

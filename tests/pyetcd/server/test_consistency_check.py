@@ -156,7 +156,7 @@ def take(own: int, *reports: tuple[int, int], version: int = DIGEST_VERSION) -> 
 
 
 def test_member_that_diverges_from_the_majority_logs_recovery_advice():
-    with pytest.raises(Diverged, match="remove the member and add it again"):
+    with pytest.raises(Diverged, match="replace it, but keep its data directory"):
         take(1, (A, 1), (B, 2), (C, 2))
 
 

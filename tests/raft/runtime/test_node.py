@@ -9,6 +9,8 @@ import pytest
 from raft import ADD_VOTER, Change, ConfigChange, Envelope, Leadership, ProposalDropped, Stopped
 from raft.errors import NotLeader
 from raft.messages import (
+    Append,
+    CommitTo,
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
@@ -19,6 +21,7 @@ from raft.messages import (
 )
 from raft.runtime.disk_threads import DiskThread
 from raft.storage.snapshots import read_snapshot
+from raft.types import NORMAL, Entry
 from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World, in_loop
 from tests.support.polling import until
 from tests.support.virtual_time import virtual
@@ -506,3 +509,18 @@ def test_disk_thread_exits_when_loop_is_closed() -> None:
     thread.submit(lambda: None, lambda: None)
     thread.stop()
     assert errors == []
+
+
+@pytest.mark.parametrize("is_planned", [False, True])
+@in_loop
+async def test_only_a_planned_stop_saves_the_commit_index_of_the_last_entry(tmp_path, is_planned):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"last")]))])
+    await until(lambda: world.node.core.log.stable_index == 2)
+    world.node.receive([Envelope(2, 1, 2, CommitTo(2))])
+    if is_planned:
+        world.node.save_commit_index()
+    await world.stop()
+    restarted = World(tmp_path)
+    assert restarted.recovered.hard_state.commit == (2 if is_planned else 1)
+    await restarted.stop()

@@ -11,6 +11,7 @@ from raft import (
     DirectoryLost,
     DirectoryOutdated,
     DiskStorage,
+    HistoryForked,
     RaftError,
     StorageConfig,
     force_new_cluster,
@@ -105,3 +106,34 @@ async def test_outdated_directory_stays_down_until_a_cluster_is_forced_from_it(
             await cluster.start(1, (1,))
         force_new_cluster(tmp_path / "1")
         assert await (await cluster.start(1, (1,))).propose(b"1") == 8
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+@pytest.mark.asyncio
+async def test_server_whose_commands_the_others_have_lost_stops_and_can_be_forced(tmp_path) -> None:
+    async with running(tmp_path, 1, 2, 3) as cluster:
+        await cluster.servers[3].propose(b"1")
+        for server_id in 1, 2:
+            await cluster.stop(server_id)
+            shutil.copytree(tmp_path / str(server_id), tmp_path / f"copy{server_id}")
+        await cluster.start(1)
+        await cluster.servers[3].propose(b"100")
+        for server_id in 3, 1:
+            await cluster.stop(server_id)
+        for server_id in 1, 2:
+            shutil.rmtree(tmp_path / str(server_id))
+            (tmp_path / f"copy{server_id}").rename(tmp_path / str(server_id))
+            await cluster.start(server_id)
+        await cluster.servers[1].propose(b"2")
+
+        forked = await cluster.start(3)
+        with pytest.raises(HistoryForked, match="only copy of acknowledged writes"):
+            await forked.wait_closed()
+        assert await cluster.servers[1].propose(b"2") == 5
+        for server_id in 1, 2, 3:
+            await cluster.stop(server_id)
+        with pytest.raises(HistoryForked, match="an earlier run"):
+            await cluster.start(3)
+        force_new_cluster(tmp_path / "3")
+        assert await (await cluster.start(3)).propose(b"0") == 101

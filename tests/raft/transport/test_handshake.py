@@ -112,20 +112,21 @@ def test_malformed_hello_is_refused(data: bytes) -> None:
     ("oldest", "newest", "advice"),
     [
         (1, 1, "The release of the caller is too old for server 2"),
-        (7, 8, "The release of server 2 is too old for the caller"),
+        (8, 9, "The release of server 2 is too old for the caller"),
     ],
 )
 def test_hello_without_a_common_version_is_refused(oldest: int, newest: int, advice: str) -> None:
     """Other versions may have other fields behind the first three."""
     refused = refusal(pack([oldest, newest, "0.9", "something else"]))
     assert refused.answer == REJECTED
-    assert f"the caller speaks {oldest} to {newest}, server 2 speaks 2 to 6. {advice}" in str(
+    assert f"the caller speaks {oldest} to {newest}, server 2 speaks 2 to 7. {advice}" in str(
         refused
     )
 
 
 @pytest.mark.parametrize(
-    ("newest", "text", "version"), [(2, "", 2), (3, "3", 3), (4, "4", 4), (5, "5", 5), (9, "6", 6)]
+    ("newest", "text", "version"),
+    [(2, "", 2), (3, "3", 3), (4, "4", 4), (5, "5", 5), (6, "6", 6), (9, "7", 7)],
 )
 def test_two_servers_use_the_latest_version_that_both_know(
     newest: int, text: str, version: int
@@ -137,7 +138,7 @@ def test_two_servers_use_the_latest_version_that_both_know(
 
 
 def test_version_that_this_server_lacks_is_never_used() -> None:
-    assert [read_version(text) for text in ("0", "9", "many")] == [2, 6, 2]
+    assert [read_version(text) for text in ("0", "9", "many")] == [2, 7, 2]
 
 
 def test_hello_with_many_urls_is_truncated_to_eight() -> None:

@@ -149,7 +149,7 @@ def test_unknown_server_with_many_ids_cannot_keep_a_new_member_out(run: Run) -> 
             async def dial(host: str, sender: int) -> asyncio.StreamWriter:
                 sent = greeting(hello(sender=sender))
                 reader, writer = await stack.enter_async_context(connection(b, sent, host))
-                assert await read_answer(reader) == (ACCEPTED, "6")
+                assert await read_answer(reader) == (ACCEPTED, "7")
                 return writer
 
             new_member = await dial("127.0.0.2", 99)

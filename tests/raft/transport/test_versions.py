@@ -72,7 +72,7 @@ async def test_message_from_a_later_release_does_not_close_the_connection() -> N
     a = Member(1)
     unknown = b"\x03\x91\x94\x63\x02\x01\x01"
     async with cluster(a), connection(a, greeting(hello(2, 1))) as (reader, writer):
-        assert await read_answer(reader) == (0, "6")
+        assert await read_answer(reader) == (0, "7")
         writer.write(frame(unknown) + frame(b"\x03\x91\x96\x0a\x02\x01\x01\x05\x00"))
         await until(lambda: a.commits == [5])
 
@@ -102,7 +102,7 @@ async def test_required_version_rejects_old_members_and_says_what_to_install() -
         assert "The release of the caller is too old for server 1: install" in text
         # The old member refuses the next attempt, because it lacks version 3.
         await until(lambda: len(greetings) > 1)
-        assert [greeting[1:3] for greeting in greetings[:2]] == [b"\x02\x06", b"\x03\x06"]
+        assert [greeting[1:3] for greeting in greetings[:2]] == [b"\x02\x07", b"\x03\x07"]
         assert a.transport.active_since(2) == since
 
 

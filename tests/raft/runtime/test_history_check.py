@@ -1,0 +1,229 @@
+"""A server works only with peers that have its history, and stops if a leader has another."""
+
+import logging
+from random import Random
+
+import pytest
+
+from raft import Configuration, Core, CoreConfig, Entry, HardState, Recovered, SnapshotMeta
+from raft.codec import NEWEST_VERSION, SUMMARY_VERSION, decode_envelopes, encode_envelopes
+from raft.errors import HistoryForked, LogLost
+from raft.messages import (
+    Append,
+    AppendResponse,
+    CommitTo,
+    Envelope,
+    Heartbeat,
+    InstallSnapshot,
+    LogSummary,
+    Vote,
+    VoteResponse,
+)
+from raft.runtime.history_check import HistoryCheck
+from raft.types import NOOP, NORMAL
+
+VOTERS = Configuration((1, 2, 3))
+
+
+class Peer:
+    """A server whose log has a snapshot at index 1, and then one entry for each word.
+
+    A word such as "2a" gives the entry's term and data. `commit` counts the committed words.
+    """
+
+    def __init__(self, server_id: int, words: str, commit: int | None = None, term: int = 0):
+        entries = [
+            Entry(index, int(word[0]), NORMAL if word[1:] else NOOP, word[1:].encode())
+            for index, word in enumerate(words.split(), start=2)
+        ]
+        commit_index = 1 + (len(entries) if commit is None else commit)
+        term = term or (entries[-1].term if entries else 1)
+        snapshot = SnapshotMeta(1, 1, VOTERS)
+        recovered = Recovered(b"", HardState(term, 0, commit_index), snapshot, entries)
+        self.now = 0
+        config = CoreConfig(server_id, 10, 1, pre_vote=False)
+        self.core = Core(config, recovered, Random(1), lambda: 0, logging.getLogger("raft"))
+        self.check = HistoryCheck(self.core, self, lambda: self.now)
+        self.sent: list[Envelope] = []
+
+    def send(self, envelopes: list[Envelope]) -> None:
+        self.sent += envelopes
+
+    def compacted(self) -> "Peer":
+        log = self.core.log
+        log.applied_to(log.commit_index)
+        log.compact(log.commit_index)
+        return self
+
+    def elected(self, *, commits: bool = True) -> "Peer":
+        """Win the next term with the vote of server 3, and by default commit the no-op with it."""
+        core = self.core
+        core.campaign()
+        for voter in core.server_id, 3:
+            core.step(Envelope(voter, core.server_id, core.term, VoteResponse(True)))
+        assert core.role == "leader"
+        if commits:
+            core.log.commit_to(core.log.last_index)
+        return self
+
+    def tell(self, other: "Peer", *messages, version: int = NEWEST_VERSION) -> None:
+        """Send messages, and deliver everything that is waiting for the other server."""
+        own, recipient = self.core.server_id, other.core.server_id
+        self.check.send([Envelope(own, recipient, self.core.term, each) for each in messages])
+        envelopes = [envelope for envelope in self.sent if envelope.recipient == recipient]
+        self.sent.clear()
+        if frame := encode_envelopes(envelopes, version):
+            other.check.step(decode_envelopes(frame))
+
+    def greet(self, other: "Peer") -> None:
+        self.check.greet(other.core.server_id)
+        self.tell(other)
+
+
+HEARTBEAT = Heartbeat(0, 0)
+# The follower's log, and that of a leader before its election
+FORKS = {
+    "a later term in the place of committed entries": ("2 2a 2b 2c", "2 2a"),
+    "a leader that has started empty": ("2 2a 3 3b", "2 2x"),
+    "a longer log": ("2 2a 2b", "2 2a 3 3x 3y 3z 3zz"),
+    "the same indexes and terms": ("2 2a 3 3b 3c 3d 3e", "2 2a 3 3x 3y 3z 3zz"),
+    "only the last committed entry": ("2 2a 2b 2c 2d 2e", "2 2a 2b 2c 2d"),
+    "a leader with the older history": ("2 2a 3 3b", "2 2a 2b 2c 2d 2e 4 4f"),
+}
+
+
+@pytest.mark.parametrize("compacts", ["", "follower", "leader", "follower leader"])
+@pytest.mark.parametrize("fork", FORKS)
+def test_server_stops_before_it_follows_a_leader_with_another_history(fork, compacts):
+    follower, leader = Peer(1, FORKS[fork][0]), Peer(2, FORKS[fork][1]).elected()
+    for name, peer in ("follower", follower), ("leader", leader):
+        if name in compacts:
+            peer.compacted()
+    with pytest.raises(HistoryForked, match=r"server 2.*only copy of acknowledged writes"):
+        leader.tell(follower, HEARTBEAT)
+    assert follower.core.leader == 0
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+@pytest.mark.parametrize(
+    ("words", "commit"), [("", 0), ("2 2a", 2), ("2 2a 3 3b 3c", 5), ("2 2a 2x 2y 2z 2zz", 2)]
+)
+def test_lagging_or_overruled_server_follows_at_once(words, commit, compacts):
+    follower, leader = Peer(1, words, commit), Peer(2, "2 2a 3 3b 3c").elected()
+    (leader.compacted() if compacts else leader).tell(follower, HEARTBEAT)
+    assert follower.core.leader == 2
+    assert follower.sent == []
+
+
+def test_second_leader_of_a_term_is_noticed_by_its_shorter_log():
+    follower, leader = Peer(1, "2 2a 2b"), Peer(2, "").elected(commits=False)
+    with pytest.raises(HistoryForked, match="by entry 3"):
+        leader.tell(follower, HEARTBEAT)
+
+
+def test_second_leader_of_a_term_is_noticed_in_uncommitted_entries():
+    """Raft would keep those entries, because their indexes and terms match the leader's."""
+    follower, leader = Peer(1, "2 2a 3 3b", commit=2), Peer(2, "2 2a 3 3x 3y").elected()
+    with pytest.raises(HistoryForked):
+        leader.tell(follower, HEARTBEAT)
+
+
+def test_leader_that_lacks_committed_entries_is_ignored_until_it_commits_others():
+    follower, leader = Peer(1, "2 2a 2b"), Peer(2, "2 2a").elected(commits=False)
+    leader.tell(follower, HEARTBEAT)
+    assert follower.core.leader == 0
+    leader.core.log.commit_to(leader.core.log.last_index)
+    follower.tell(leader)
+    with pytest.raises(HistoryForked):
+        leader.tell(follower)
+
+
+def test_deposed_leader_raises_no_alarm_and_learns_the_term():
+    follower, leader = Peer(1, "2 2a 4 4b"), Peer(2, "2 2a").elected(commits=False)
+    leader.tell(follower, HEARTBEAT)
+    assert [(sent.term, sent.message) for sent in follower.core.ready().messages] == [
+        (4, AppendResponse(0))
+    ]
+
+
+def test_forked_candidate_neither_gets_a_vote_nor_raises_the_term(caplog):
+    voter, candidate = Peer(1, "2 2a 3 3b"), Peer(2, "2 2a 2b 2c 7 7d", term=8)
+    for _ in range(2):
+        candidate.greet(voter)
+        candidate.tell(voter, Vote(7, 7, False))
+    assert (voter.core.term, voter.core.vote, voter.check.forked_peers) == (3, 0, [2])
+    assert caplog.text.count("ignoring server 2, whose history differs") == 1
+
+    repaired = Peer(2, "2 2a 3 3b", term=4)
+    repaired.greet(voter)
+    repaired.tell(voter, Vote(5, 3, False))
+    assert (voter.core.vote, voter.check.forked_peers) == (2, [])
+
+
+def test_lost_summary_is_requested_again_but_not_for_each_message():
+    follower, leader = Peer(1, "2 2a"), Peer(2, "2 2a").elected()
+    leader.check.send([])
+    leader.sent.clear()
+    leader.tell(follower, HEARTBEAT, HEARTBEAT)
+    assert (follower.core.leader, len(follower.sent)) == (0, 1)
+    follower.sent.clear()
+    follower.now += 10**8
+    leader.tell(follower, HEARTBEAT)
+    follower.tell(leader)
+    leader.tell(follower, HEARTBEAT)
+    assert follower.core.leader == 2
+
+
+def test_summary_of_an_earlier_term_does_not_vouch_for_a_new_leadership():
+    follower, leader = Peer(1, "2 2a"), Peer(2, "2 2a").elected()
+    leader.tell(follower, HEARTBEAT)
+    later = Peer(2, "2 2a 3", term=4).elected()
+    later.check.send([])
+    later.sent.clear()
+    later.tell(follower, HEARTBEAT)
+    assert follower.core.term == 3
+
+
+def test_leader_sends_one_summary_per_term():
+    leader = Peer(2, "2 2a").elected()
+    for _ in range(3):
+        leader.check.send([Envelope(2, 1, 3, HEARTBEAT)])
+    summaries = [sent for sent in leader.sent if isinstance(sent.message, LogSummary)]
+    assert summaries == leader.sent[:2]
+    assert [sent.recipient for sent in summaries] == [1, 3]
+
+
+def test_leader_of_an_earlier_release_is_followed_without_a_summary():
+    follower, leader = Peer(1, "2 2a"), Peer(2, "2 2a").elected()
+    leader.tell(follower, HEARTBEAT, version=SUMMARY_VERSION - 1)
+    assert (follower.core.leader, follower.sent) == (2, [])
+
+
+@pytest.mark.parametrize("message", [Heartbeat(5, 0), CommitTo(5)])
+def test_old_copy_does_not_commit_entries_that_were_replaced_since(message):
+    follower, leader = Peer(1, "2 2a 2x 2y 2z", commit=2), Peer(2, "2 2a 3 3b").elected()
+    with pytest.raises(LogLost):
+        leader.tell(follower, message)
+    assert follower.core.log.commit_index == 3
+
+
+def test_replaced_entries_are_committed_once_the_leader_has_sent_them():
+    follower, leader = Peer(1, "2 2a 2x 2y 2z", commit=2), Peer(2, "2 2a 3 3b").elected()
+    leader.tell(follower, Append(3, 2, 3, leader.core.log.slice(4, 0)), CommitTo(4))
+    assert follower.core.log.commit_id == (4, 3)
+
+
+def test_samples_arrive_with_the_leaders_snapshot():
+    follower, leader = Peer(1, "2"), Peer(2, "2 2a 3 3b 3c").elected()
+    leader.tell(follower, InstallSnapshot(SnapshotMeta(6, 3, VOTERS)))
+    assert follower.core.log.samples(6) == leader.core.log.samples(6)
+
+
+def test_late_snapshot_of_a_deposed_leader_brings_no_samples():
+    follower, leader = Peer(1, "2 2a"), Peer(2, "2 2a").elected(commits=False)
+    leader.tell(follower, HEARTBEAT)
+    older_release = Peer(3, "2 2a 4 4b")
+    append = Append(3, 2, 5, older_release.core.log.slice(4, 999))
+    older_release.tell(follower, append, version=SUMMARY_VERSION - 1)
+    leader.tell(follower.compacted(), InstallSnapshot(SnapshotMeta(3, 2, VOTERS)))
+    assert follower.core.log.samples(5) == older_release.core.log.samples(5)

@@ -31,6 +31,7 @@ from pyetcd.member.bootstrap import (
     Identity,
     Start,
     WaitingPorts,
+    first_start,
     needs_conversion,
 )
 from pyetcd.member.bootstrap.legacy_ports import without_busy_legacy_ports
@@ -107,10 +108,11 @@ class RunningMember:
         self._stopping: asyncio.Task[None] | None = None
 
         def connect(server: MemberServer) -> tuple[Peers, RaftNode]:
+            self._events = PeerEvents(server)
             self._transport = Transport(
                 identity.member_id,
                 identity.cluster_id,
-                events=PeerEvents(server),
+                events=self._events,
                 files=disk,
                 random=random.Random(environment.rng.getrandbits(128)),
                 peer_urls=identity.member_as_of(config).peer_urls,
@@ -156,6 +158,14 @@ class RunningMember:
         )
         self._parts = assemble(config, host, environment, stack)
         self.server = self._parts.server
+        # Even after a crash, this member must be able to tell an empty peer that it has run before.
+        save_commit_index = self._node.save_commit_index
+        self.server.applier.on_first_publish = partial(self._loop.call_soon, save_commit_index)
+        if first_start.is_unconfirmed(identity, recovered):
+            self._events.hold()
+            tasks = Tasks()
+            stack.callback(tasks.cancel)
+            _ = tasks.spawn(self._confirm_first_start(identity, network))
         if recovered.snapshot is not None:
             chunks = disk.read_snapshot(recovered.snapshot)
             self._parts.history.load(recovered.snapshot, chunks, recovered.entries)
@@ -310,6 +320,15 @@ class RunningMember:
             self._stack.callback(certificates.stop)
         parts.start_upkeep()
 
+    async def _confirm_first_start(self, identity: Identity, network: bootstrap.Network) -> None:
+        await self._events.has_held.wait()  # Until then, there is nobody to ask.
+        try:
+            await first_start.wait_for_confirmation(self.server.config, identity, network)
+        except Exception as error:
+            self._fail(error)
+        else:
+            self._events.release()
+
     @property
     def is_in_service(self) -> bool:
         """Whether this member counts towards the quorum, so that another member can be stopped.
@@ -410,6 +429,7 @@ class RunningMember:
         await asyncio.wait([closing], timeout=GRACE_SECONDS)
         self.server.stop()
         await closing
+        self._node.save_commit_index()
         if self._parts.backups is not None:
             await self._parts.backups.finish()
 

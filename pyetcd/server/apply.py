@@ -225,6 +225,8 @@ class Applier:
         self.durations: dict[tuple[type[Command], bool], Durations] = {}
         self._state_of = {kind: state for state in states for kind in state.commands}
         self._observer = observer
+        # Called when a member has started for the first time
+        self.on_first_publish: Callable[[], object] = lambda: None
         self._adopt_command_version()
 
     def _adopt_command_version(self) -> None:
@@ -480,6 +482,9 @@ class Applier:
         self.consistency_check.take(command, self.cluster.members)
 
     def _publish(self, command: Publish, now: int, user: str) -> None:
+        known = self.cluster.members.get(command.member_id)
+        if known is not None and not known.client_urls:
+            self.on_first_publish()
         if self.cluster.publish(*command):
             self._advance_indexes(1)
 

@@ -2,6 +2,8 @@
 
 import asyncio
 import logging
+from collections import deque
+from typing import Final
 
 from pyetcd.base.parsers.urls import without_credentials
 from pyetcd.base.system import real_time as time
@@ -13,6 +15,9 @@ from raft.transport import MemberRemoved
 # Programs may filter these messages by the name of this logger.
 log = logging.getLogger("pyetcd.server.server")
 
+# How many batches of messages `hold` keeps. Raft repeats the others.
+_HELD_BATCHES: Final = 16
+
 
 class PeerEvents:
     """Implements `raft.transport.Events`."""
@@ -20,8 +25,24 @@ class PeerEvents:
     def __init__(self, server: MemberServer) -> None:
         self._server = server
         self._loop = asyncio.get_running_loop()
+        self._held: deque[list[Envelope]] | None = None
+        # Set once `hold` has kept a message from the node
+        self.has_held = asyncio.Event()
+
+    def hold(self) -> None:
+        """Keep messages from the node until `release`, so that it neither votes nor follows."""
+        self._held = deque(maxlen=_HELD_BATCHES)
+
+    def release(self) -> None:
+        held, self._held = self._held, None
+        for envelopes in held or ():
+            self.on_envelopes(envelopes)
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:
+        if self._held is not None:
+            self._held.append(envelopes)
+            self.has_held.set()
+            return
         # Use a finer clock than the event loop's, which only has millisecond resolution.
         now, server = time.monotonic(), self._server
         if server.observer is not None:

@@ -102,6 +102,12 @@ class Machine:
             if not supervisor.cancelled():
                 supervisor.result()
 
+    async def stop(self) -> None:
+        """Stop the member gracefully, and then the machine."""
+        if self._process is not None and self.server is not None:
+            await self._process.stop()
+        await self.kill()
+
     # --------------------------------------------------------------------------------- real files
 
     async def wipe(self) -> None:

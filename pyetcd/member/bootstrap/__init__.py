@@ -4,6 +4,7 @@ The entry point is `open_log`. It leaves the decision to `plan`, which writes no
 with invalid flags has no side effects.
 
 - `new_cluster.py` and `joining.py` check the flags of a first start against the running members.
+- `first_start.py` keeps a new member from voting until a peer confirms that it has never run.
 - `auto.py` starts a member that may have lost its data. `founding.py` decides whether it may
   bootstrap a new cluster, and `set_aside.py` moves unusable files out of the way.
 - `missing_disk.py` keeps a deployed member from starting empty while its disk is not mounted.

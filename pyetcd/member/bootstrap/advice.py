@@ -20,6 +20,8 @@ def already_bootstrapped(entry: Member, config: Config, remote: RemoteCluster) -
     return BootstrapError(
         f"member {entry.id:x} has already been bootstrapped, but {config.data_dir} has no log of"
         f" it; set its previous --data-dir, or {_AUTO}, or {how_to_replace(entry, config, remote)}"
+        ". A replacement needs a quorum: if most members have lost their data, restore a backup"
+        " instead, or start a surviving member with --force-new-cluster"
     )
 
 

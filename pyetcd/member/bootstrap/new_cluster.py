@@ -2,7 +2,7 @@
 
 Every member derives the same IDs from the flags, so no coordination is needed. A member only checks
 whether its peers are already running. If they are, they may belong to another cluster, or this
-member may have run before and lost its data.
+member may have run before and lost its data. If they are not, `first_start.py` asks them later.
 """
 
 import asyncio
@@ -116,7 +116,7 @@ async def _is_running(
     async with aclosing(running) as clusters:
         async for remote in clusters:
             if remote.cluster_id == cluster.id:
-                _check_is_founder(config, member, remote)
+                check_is_founder(config, member, remote)
                 # Members publish their client URLs as soon as the cluster has a quorum.
                 is_running = is_running or any(listed.client_urls for listed in remote.members)
             else:
@@ -145,7 +145,7 @@ async def check_advertised(
     )
 
 
-def _check_is_founder(config: Config, member: Member, remote: RemoteCluster) -> None:
+def check_is_founder(config: Config, member: Member, remote: RemoteCluster) -> None:
     """Raise BootstrapError if this member has been removed from the cluster or has run before."""
     entry = next((listed for listed in remote.members if listed.id == member.id), None)
     if entry is None:

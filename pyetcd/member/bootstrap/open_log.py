@@ -6,7 +6,9 @@ from contextlib import ExitStack
 from typing import Final
 
 import raft
+from pyetcd.base.system.files import flush_directory, remove
 from pyetcd.config import AUTO, Config, ConfigError
+from pyetcd.member.bootstrap.first_start import ask_peers, is_unconfirmed
 from pyetcd.member.bootstrap.force_new_cluster import force_new_cluster
 from pyetcd.member.bootstrap.founding import Hooks
 from pyetcd.member.bootstrap.plan import Plan, Start, plan
@@ -65,6 +67,11 @@ async def open_log(
         unusable = BootstrapError(
             f"{storage.snapshot_path} has snapshots, but there is no log in {storage.wal_path}"
         )
+    if opened is not None:
+        closing.callback(opened[0].close)
+        if files is None and await _is_refused(config, opened[1], network):
+            _remove_unused_log(opened[0], storage)
+            opened = None
     peers = _PeerPasswords(network)
     if opened is None:
         if config.initial_cluster_state == "new":
@@ -81,7 +88,6 @@ async def open_log(
         closing.callback(disk.close)
     else:
         disk, recovered = opened
-        closing.callback(disk.close)
         way = await plan(config, recovered.metadata, network)
     forget_id(config)
     identity = way.identity
@@ -107,6 +113,28 @@ async def open_log(
         raft.DiskStorage.clear_outdated(storage, files)
         way = way._replace(forced=forced)
     return way, disk, recovered
+
+
+async def _is_refused(config: Config, recovered: raft.Recovered, network: Network) -> bool:
+    """Return whether a member is told to rejoin after a first start that its peers refuse."""
+    if config.initial_cluster_state == "new" or config.force_new_cluster:
+        return False
+    identity = (await plan(config, recovered.metadata, network)).identity
+    if is_unconfirmed(identity, recovered):
+        try:
+            await ask_peers(config, identity, network)
+        except BootstrapError:
+            return True
+    return False
+
+
+def _remove_unused_log(disk: raft.DiskStorage, storage: raft.StorageConfig) -> None:
+    """Undo a first start that the cluster refuses, so that the member can join as an empty one."""
+    disk.close()
+    with raft.lock_storage(storage):
+        for path in sorted(storage.wal_path.glob("*.wal"), reverse=True):
+            remove(path)
+        flush_directory(storage.wal_path)
 
 
 async def _plan_without_data(

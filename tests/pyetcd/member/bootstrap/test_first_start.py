@@ -1,0 +1,140 @@
+"""An empty member with `--initial-cluster-state=new` votes only once it is known to be new."""
+
+import asyncio
+from itertools import permutations
+from pathlib import Path
+
+import pytest
+
+from pyetcd.base.parsers.urls import parse_urls_map
+from pyetcd.config import parse
+from pyetcd.member.bootstrap import Identity
+from pyetcd.member.bootstrap.first_start import wait_for_confirmation
+from pyetcd.server.cluster.membership import Membership
+from raft.testing.virtual_time import virtual_time
+from scripts.sim.bootstrap.site import Site, keys
+from tests.pyetcd.member.bootstrap.world import PEERS, World
+
+pytestmark = pytest.mark.slow
+
+
+def new_site(directory: Path, size: int = 3) -> Site:
+    site = Site(directory, size)
+    for machine in site.machines:
+        machine.flags = ["--initial-cluster-state=new"]
+    return site
+
+
+async def lose_second_directory(site: Site) -> set[bytes]:
+    """Write without the last member, stop all, wipe the second, and return what was written."""
+    await site.machines[-1].kill()
+    written = site.counts["writes acknowledged"]
+    assert await site.wait(lambda: site.counts["writes acknowledged"] > written + 5)
+    for machine in site.machines:
+        await machine.kill()
+    await site.machines[1].wipe()
+    return set(site.acknowledged[site.cluster_id])
+
+
+@pytest.mark.parametrize("order", [*permutations(range(3))], ids=str)
+@virtual_time
+async def test_one_deleted_directory_loses_no_write_in_any_order(tmp_path, order):
+    async with new_site(tmp_path) as site:
+        first, second, third = site.machines
+        await site.settle()
+        written = await lose_second_directory(site)
+        for number in order:
+            site.machines[number].start()
+            await asyncio.sleep(6)
+        await site.settle(first, third)
+        assert written <= keys(third.state)
+        assert "has already been bootstrapped" in str(second.errors[-1])
+        assert not second.is_voter
+
+
+@virtual_time
+async def test_peer_that_crashes_right_after_a_first_start_still_remembers_it(tmp_path):
+    async with new_site(tmp_path, 5) as site:
+        *early, late, _ = site.machines
+        await site.settle(*early)
+        site.is_writing = False
+        await site.settle(late)
+        await asyncio.sleep(1)
+        witness = next(machine for machine in early if machine is not site.leader)
+        for machine in witness, *site.machines:
+            await machine.kill()
+        await late.wipe()
+        witness.start()
+        late.start()
+        await asyncio.sleep(10)
+        assert "has already been bootstrapped" in str(late.errors[-1])
+
+
+@virtual_time
+async def test_restart_of_a_waiting_member_does_not_make_it_a_voter(tmp_path):
+    async with new_site(tmp_path) as site:
+        _, second, third = site.machines
+        await site.settle()
+        await lose_second_directory(site)
+        second.start()
+        assert await site.wait(lambda: second.server)
+        await second.kill()
+        third.start()
+        second.start()
+        await asyncio.sleep(10)
+        assert not third.is_voter
+        assert "has already been bootstrapped" in str(second.errors[-1])
+
+
+@virtual_time
+async def test_refused_member_follows_the_advice_to_replace_itself(tmp_path):
+    async with new_site(tmp_path) as site:
+        first, second, third = site.machines
+        await site.settle()
+        await lose_second_directory(site)
+        second.start()
+        assert await site.wait(lambda: second.server)
+        await site.settle(first, third)
+        assert "--initial-cluster-state auto" in str(second.errors[0])
+        await second.kill()
+        second.flags, second.errors = [], []
+        await site.settle()
+        assert second.errors == []
+
+
+@pytest.mark.parametrize("size", [2, 3, 5])
+@virtual_time
+async def test_first_quorum_serves_at_once_and_the_others_join_later(tmp_path, size):
+    async with new_site(tmp_path, size) as site:
+        *early, last = quorum = site.machines[: size // 2 + 1]
+        for machine in early:
+            machine.start()
+        await asyncio.sleep(10)
+        assert all(machine.server and not machine.errors for machine in early)
+        last.start()
+        assert await site.wait(lambda: all(machine.is_voter for machine in quorum), 0.5)
+        for machine in site.machines:
+            await site.settle(machine)
+
+
+@virtual_time
+async def test_late_member_restores_the_quorum_that_a_failed_one_has_left(tmp_path):
+    async with new_site(tmp_path) as site:
+        first, second, third = site.machines
+        await site.settle(first, second)
+        await first.kill()
+        await site.settle(second, third)
+
+
+@virtual_time
+async def test_member_of_another_cluster_confirms_nothing(caplog):
+    world, flags = World(), Membership.initial(parse_urls_map(PEERS), "token")
+    own, peer, _ = members = tuple(flags.in_order())
+    identity = Identity(own.id, flags.id, own.name, "token", False, members)
+    world.serve(Membership(flags.id + 1, flags.members), *peer.peer_urls)
+    waiting = asyncio.create_task(wait_for_confirmation(parse([], {}), identity, world.network()))
+    await asyncio.sleep(60)
+    assert caplog.text.count("does not vote until a member at") == 1
+    assert not waiting.done()
+    world.serve(flags, *peer.peer_urls)
+    await asyncio.wait_for(waiting, 5)

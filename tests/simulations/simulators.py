@@ -63,6 +63,10 @@ def _check_link_case(run: str) -> None:
     links.check(links.Case(cut=cut, **options), seed)
 
 
+def _has_disasters(seed: int) -> bool:
+    return Random(f"disasters {seed}").random() < 0.5
+
+
 def _draw_life(seed: int) -> life.Life:
     choice = Random(f"life {seed}").choice
     # Most lives are short, because a round takes ten seconds.
@@ -96,9 +100,9 @@ SIMULATORS: Final = {
         lambda seed: replay_link_case(seed, _draw_link_case(seed)),
     ),
     "bootstrap": Simulator(
-        lambda seed: _show(seed=seed),
+        lambda seed: _show(seed=seed, disasters=_has_disasters(seed)),
         lambda run: bootstrap.simulate_seed(**_read(run)),
-        bootstrap.replay_command,
+        lambda seed: bootstrap.replay_command(seed, _has_disasters(seed)),
     ),
     "backups": Simulator(
         _describe_life, _check_life, lambda seed: life.replay_command(_draw_life(seed))

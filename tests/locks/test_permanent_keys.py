@@ -1,4 +1,4 @@
-"""A program that waits behind a key that cannot expire says so."""
+"""A program that waits behind a key that cannot be a candidate says so."""
 
 import pytest
 
@@ -24,6 +24,40 @@ def test_waiter_warns_once_of_a_permanent_key_and_never_of_a_holder(kind, caplog
         site.run(5)
         (warning,) = [text for text in caplog.messages if "has no" in text]
         assert key in warning
+
+
+@pytest.mark.parametrize("kind", ["v3", "v3 job"])
+@pytest.mark.parametrize(
+    ("rest", "is_foreign"),
+    [
+        ("instances/1", True),
+        ("10.0.0.5:8080", True),
+        ("digest/{:x}", True),
+        ("{:x}", False),
+        ("{:d}", False),
+        ("read-{:x}-1", False),
+    ],
+)
+def test_waiter_warns_once_of_a_leased_key_that_is_no_candidate(kind, rest, is_foreign, caplog):
+    with SITES[kind]() as site:
+        program = site.program(ttl_seconds=4)
+        lease = program.loop.create_task(program.client.lease_grant(100))
+        site.run(0.1)
+        key = f"{NAME}/{rest.format(lease.result())}"
+        program.loop.create_task(program.client.put(key, "", lease=lease.result()))
+        site.run(0.1)
+        program.attempt()
+        site.run(5)
+        assert caplog.text.count(f"{key!r} is not a candidate") == is_foreign
+
+
+def test_timeout_names_a_registration_under_the_lock(etcd):
+    with (
+        etcd.client.register("billing/instances/1", "10.0.0.5:8080"),
+        pytest.raises(TimeoutError, match="'billing/instances/1' is not a candidate"),
+        etcd.client.lock("billing", wait_seconds=0),
+    ):
+        pass
 
 
 def test_timeouts_name_the_permanent_key(etcd, caplog):

@@ -14,6 +14,10 @@ NO_LEASE: Final = (
     "the key {!r} has no lease, so it counts as a holder until it is deleted;"
     " store other data outside {}/"
 )
+_FOREIGN: Final = (
+    "the key {!r} is not a candidate, but counts as a holder for as long as it exists;"
+    " keep registrations and other locks outside {}/"
+)
 _READER: Final = "read-"
 
 
@@ -59,6 +63,17 @@ class Admission:
 EXCLUSIVE: Final = Admission("lock")
 LEADERSHIP: Final = Admission("leadership of")
 SHARED: Final = Admission("read lock", _READER)
+
+
+def explain_foreign_key(name: str, kv: KeyValue) -> str:
+    """Return why a key under NAME/ cannot be a candidate for that name, or "" if it can."""
+    if not kv.lease:
+        return NO_LEASE.format(kv.key, name)
+    rest = kv.key.removeprefix(f"{name}/")
+    # All clients name a candidate after its lease, although some write the ID in decimal.
+    if "/" in rest or not (f"{kv.lease:x}" in rest or str(kv.lease) in rest):
+        return _FOREIGN.format(kv.key, name)
+    return ""
 
 
 def up_to(limit: int) -> Admission:

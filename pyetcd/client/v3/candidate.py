@@ -16,7 +16,7 @@ from typing import Final
 from pyetcd.client.cleanup import Cleanup
 from pyetcd.client.errors import ClientError, LeaseNotFound, Refused, Unavailable
 from pyetcd.client.renewal import RENEWALS_PER_TTL
-from pyetcd.client.v3.admission import NO_LEASE, Admission
+from pyetcd.client.v3.admission import Admission, explain_foreign_key
 from pyetcd.client.v3.deletion import watch_for_deletion
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.kv import execute
@@ -28,7 +28,7 @@ from pyetcd.protocol.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLi
 
 log = logging.getLogger(__name__)
 
-# How long a candidate waits behind a key before it checks whether that can ever expire
+# How long a candidate waits behind a key before it checks whether that is a candidate at all
 _PATIENCE_SECONDS: Final = 1.0
 # How long a lock is held before its holder starts to watch the key. Most are released sooner.
 _UNWATCHED_SECONDS: Final = 0.25
@@ -104,7 +104,7 @@ class Candidate:
     async def wait(self) -> None:
         """Wait until the candidate is admitted. Raises LeaseLost if it loses its place."""
         while not self.is_admitted:
-            with running(self._warn_of_permanent_blockers()):
+            with running(self._warn_of_foreign_keys()):
                 await self._wait_for_blockers()
             await self._gateway.until_answered(self._read_queue)
 
@@ -116,16 +116,16 @@ class Candidate:
             own = KeyValue(self.key, create_revision=self.token)
             await wait_for_slot(self._gateway, self._name, limit, own, self._check_seconds)
 
-    async def _warn_of_permanent_blockers(self) -> None:
-        for key in [kv.key for kv in self._blockers if not kv.lease]:
+    async def _warn_of_foreign_keys(self) -> None:
+        for key in [kv.key for kv in self._blockers if explain_foreign_key(self._name, kv)]:
             while key not in self._inspected:
                 await asyncio.sleep(_PATIENCE_SECONDS)
                 # The queue is read without values, and etcd 3.7 then omits the leases too.
                 with suppress(ClientError):
                     kv = (await execute(self._gateway, Txn([], [Get(key)]))).found[0]
                     self._inspected.add(key)
-                    if kv is not None and not kv.lease:
-                        noun, reason = self._admission.noun, NO_LEASE.format(key, self._name)
+                    if kv is not None and (reason := explain_foreign_key(self._name, kv)):
+                        noun = self._admission.noun
                         log.warning("waiting for the %s %s: %s", noun, self._name, reason)
 
     async def guard(self) -> None:

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from pyetcd.client.errors import with_hint
-from pyetcd.client.v3.admission import NO_LEASE
+from pyetcd.client.v3.admission import explain_foreign_key
 from pyetcd.client.v3.leader_probe import LeaderProbe
 from pyetcd.client.v3.tenure import running
 from pyetcd.client.v3.wire import KeyValue
@@ -80,8 +80,8 @@ class Deadline:
             name = owner.value[:_OWNER_BYTES].decode(errors="replace") or owner.key
             text = with_hint(text, f"last known owner: {name!r}")
         error = TimeoutError(text)
-        if owner is not None and not owner.lease:
-            error.add_note(NO_LEASE.format(owner.key, self._name))
+        if owner is not None and (reason := explain_foreign_key(self._name, owner)):
+            error.add_note(reason)
         return error
 
     async def _expire_if_silent(self, limit: asyncio.Timeout, ends_at: float) -> None:

@@ -89,7 +89,9 @@ def test_mirror_moves_the_keys_and_copies_later_changes_back(
     reader.read(
         shell(f"# In terminal old:\n{etcd} --data-dir {tmp_path}/old {flags}")
         + shell(f"until {old} put greeting hello; do sleep 0.2; done")
+        + shell(f"{old} put --ttl 86400 report.last-run run; {old} put --ttl 8 lock/1 holder")
         + page.replace("http://10.0.1.1:2379", url)
+        + shell('pyetcdctl get report.last-run | grep run; test -z "$(pyetcdctl get lock/1)"')
         + shell("pyetcdctl get greeting | grep hello; pyetcdctl put greeting moved")
         + shell(f"until {old} get greeting | grep moved; do sleep 0.2; done")
     )

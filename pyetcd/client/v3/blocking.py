@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Self, TypeVar, Unpack
 from pyetcd.client.environment import read_arguments
 from pyetcd.client.v3.block import Block
 from pyetcd.client.v3.blocking_admin import BlockingAdmin
-from pyetcd.client.v3.callbacks import in_thread
+from pyetcd.client.v3.callbacks import in_new_threads, in_thread
 from pyetcd.client.v3.client import DEFAULT_ENDPOINT, DEFAULT_TIMEOUT_SECONDS, AsyncClient
 from pyetcd.client.v3.kv import DEFAULT_PAGE_SIZE
 from pyetcd.client.v3.leader_job import AsyncLeaderJob, LeaderJob
@@ -186,7 +186,7 @@ class Client(BlockingAdmin):
         next candidate takes over. Until the job is stopped, it always campaigns again after a
         pause. `value` and `ttl_seconds` work as for `lock`.
         """
-        return self._start_job(name, in_thread(function, "the job"), value, ttl_seconds)
+        return self._start_job(name, in_new_threads(function), value, ttl_seconds)
 
     def run_every(
         self,
@@ -197,16 +197,17 @@ class Client(BlockingAdmin):
         value: str | bytes | None = None,
         ttl_seconds: int = DEFAULT_TTL_SECONDS,
     ) -> LeaderJob:
-        """Run a function in a thread once per interval, in one of the programs that use this name.
+        """Run a function once per interval, in one of the programs that use this name.
 
         The first run starts at once, and each later one at least `interval_seconds` after the start
-        of the previous one, even if that has failed or its program has crashed. Exceptions are
-        logged, and missed runs are not made up for. The key `NAME.last-run` keeps the schedule.
+        of the previous one, even if that has failed or its program has crashed. After an
+        exception, which is logged, another program gets the next run if there is one. Missed runs
+        are not made up for. The key `NAME.last-run` keeps the schedule.
 
-        The function receives the leadership. If it takes long, it should return once `is_held` is
-        false. `value` and `ttl_seconds` work as for `run_as_leader`.
+        Each run has a new thread, and receives the leadership. If it takes long, it should return
+        once `is_held` is false. `value` and `ttl_seconds` work as for `run_as_leader`.
         """
-        call = in_thread(function, "the job")
+        call = in_new_threads(function)
         check_takes_leadership(function)
         schedule = Schedule(self._client._gateway, name, interval_seconds, call)
         return self._start_job(name, schedule.lead, value, ttl_seconds)

@@ -82,6 +82,20 @@ def in_thread(
     callback: Callable[[T], object], role: str = "on_change"
 ) -> Callable[[T], Awaitable[None]]:
     """Wrap a callback to run in a thread, so that it can call the blocking client."""
+    call = _guarded(callback, role)
+    return partial(Helper().run, call)
+
+
+def in_new_threads(job: Callable[[T], object]) -> Callable[[T], Awaitable[None]]:
+    """Wrap a job so that each call gets a thread of its own.
+
+    Libraries such as Django keep a connection per thread, which may be dead by the next call.
+    """
+    call = _guarded(job, "the job")
+    return lambda argument: Helper().run(call, argument)
+
+
+def _guarded(callback: Callable[[T], object], role: str) -> Callable[[T], None]:
     check_function(role, callback)
     if inspect.iscoroutinefunction(callback):
         raise TypeError(_NEEDS_ASYNC_CLIENT.format(role))
@@ -98,4 +112,4 @@ def in_thread(
             result.close()
             raise CallbackMisuse(_NEEDS_ASYNC_CLIENT.format(role))
 
-    return partial(Helper().run, call)
+    return call

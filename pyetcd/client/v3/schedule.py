@@ -18,6 +18,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from pyetcd.client.errors import ClientError, Closed, Refused, Unavailable
+from pyetcd.client.v3.admission import explain_foreign_key
 from pyetcd.client.v3.deletion import watch_for_deletion
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.kv import execute, read
@@ -77,7 +78,7 @@ class Schedule:
         self._due = 0.0
 
     async def lead(self, leadership: Lock) -> None:
-        """Run the function whenever it is due, until the leadership ends."""
+        """Run the function whenever it is due, until the leadership ends or is to be passed on."""
         while leadership.is_held:
             try:
                 with leadership._tenure.interrupting(leadership.lease.id):
@@ -91,6 +92,21 @@ class Schedule:
                 raise
             except Exception as error:
                 log.error("the job %s has failed: %s", self._name, error, exc_info=True)
+                # The cause may be this machine. But resigning in vain would delay the next run.
+                if await self._may_have_successor(leadership):
+                    return
+
+    async def _may_have_successor(self, leadership: Lock) -> bool:
+        """Return False if it is certain that no other worker would lead after a resignation."""
+        oldest = Get(f"{self._name}/", prefix=True, limit=2, sort_by="create_revision")
+        if not leadership.is_held:
+            return True
+        try:
+            with leadership._tenure.interrupting(leadership.lease.id):
+                listing = await read(self._gateway, oldest)
+        except (LeaseLost, Refused, Unavailable):
+            return True
+        return any(not explain_foreign_key(self._name, kv) for kv in listing.kvs[1:])
 
     async def _try_to_start(self, leadership: Lock) -> bool:
         """Claim the next run and return True, or wait for a reason to try again."""
@@ -113,17 +129,19 @@ class Schedule:
         status = await LeaseCalls(self._gateway).lease_time_to_live(last.lease)
         claim = _parse(last.value)
         if last.value != self._claim:
-            # A key that was written by hand counts as a run that has just started.
+            # A key without a lease, or one written by hand, counts as a run that has just started.
             elapsed = 0.0
             if status and claim:
                 elapsed = claim["interval_seconds"] - (status.remaining_seconds + 1)
             self._claim, self._due = last.value, _now() + self._interval - elapsed
         if (seconds_left := self._due - _now()) <= 0:
             return False
-        if status and (
+        is_outdated = status and (
             claim.get("interval_seconds") != self._interval
             or status.ttl_seconds - seconds_left >= _CHECKPOINT_SECONDS
-        ):
+        )
+        # Without a lease, as after a mirror, each new leader would wait for a whole interval.
+        if is_outdated or not last.lease:
             await self._move(leadership, last, claim, seconds_left)
             return True
         with suppress(TimeoutError):
@@ -134,8 +152,9 @@ class Schedule:
     async def _move(
         self, leadership: Lock, last: KeyValue, claim: dict[str, Any], seconds_left: float
     ) -> None:
-        """Attach the claim to a new lease that expires when the next run is due."""
-        lease = Lease(self._gateway, math.ceil(seconds_left))
+        """Attach the claim to a new lease that expires just after the next run is due."""
+        # If it expired during the next claim, that would fail, and the run would be late.
+        lease = Lease(self._gateway, math.ceil(seconds_left) + 1)
         value = json.dumps(claim | {"interval_seconds": self._interval}).encode()
         try:
             is_moved = await self._replace(leadership, last, value, lease)
@@ -147,7 +166,8 @@ class Schedule:
             await asyncio.sleep(_RETRY_SECONDS)
             return
         self._claim = value
-        if claim:  # The lease of a key that was written by hand may have other keys.
+        # The lease of a key that was written by hand may have other keys.
+        if claim and last.lease:
             await LeaseCalls(self._gateway).lease_revoke(last.lease)
 
     async def _claim_run(self, leadership: Lock, last: KeyValue | None) -> bool:

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import math
+import threading
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from queue import SimpleQueue
@@ -26,7 +27,7 @@ class Workers:
     """Simulated programs with the same job, which takes `work_seconds` and then raises `error`."""
 
     def __init__(self, site):
-        self.site, self.starts = site, []
+        self.site, self.starts, self.runners = site, [], []
         self.work_seconds, self.error = 0.0, None
         self.operator = site.program()
 
@@ -35,6 +36,7 @@ class Workers:
 
         async def work(_):
             self.starts.append(program.loop.time())
+            self.runners.append(program)
             await asyncio.sleep(self.work_seconds)
             if self.error:
                 raise self.error
@@ -49,8 +51,9 @@ class Workers:
     def stop(self, program):
         program.loop.create_task(program.client.close())
 
-    def call(self, method, *args):
-        task = self.operator.loop.create_task(getattr(self.operator.client, method)(*args))
+    def call(self, method, *args, **options):
+        request = getattr(self.operator.client, method)(*args, **options)
+        task = self.operator.loop.create_task(request)
         assert self.site.within(1, task.done)
         return task.result()
 
@@ -65,12 +68,34 @@ def workers(site):
 
 
 @pytest.mark.parametrize("error", [None, ValueError("a bug"), Unavailable([])])
-def test_job_keeps_its_schedule_whether_or_not_it_fails(site, workers, caplog, error):
+@pytest.mark.parametrize("interval", [0.5, 2.5])
+def test_lone_worker_keeps_its_schedule_whether_or_not_it_fails(
+    site, workers, caplog, error, interval
+):
     workers.error = error
-    workers.add(2.5), workers.add(2.5)
-    site.run(6)
-    workers.check_gaps(2, 2.5, 2.6)
+    workers.add(interval)
+    site.run(2.4 * interval)
+    workers.check_gaps(2, interval, interval + 0.1)
     assert caplog.text.count("the job job has failed") == (3 if error else 0)
+
+
+def test_job_moves_to_another_worker_only_after_a_failed_run(site, workers):
+    first, second = workers.add(2.5), workers.add(2.5)
+    for count, error in enumerate([ValueError(), None, Unavailable([]), None], start=2):
+        workers.error = error
+        assert site.within(5, lambda count=count: len(workers.starts) == count)
+    assert workers.runners == [first, first, second, second, first]
+    workers.check_gaps(4, 2.5, 4.5)
+
+
+def test_failed_run_does_not_put_its_worker_behind_a_foreign_key(site, workers):
+    workers.add(1)
+    lease = workers.call("lease_grant", 100)
+    workers.call("put", f"{NAME}/instances/1", "", lease=lease)
+    workers.add(1)
+    workers.error = ValueError()
+    site.run(3)
+    workers.check_gaps(3, 1, 1.1)
 
 
 def test_runs_that_overrun_neither_overlap_nor_are_made_up_for(site, workers):
@@ -204,7 +229,29 @@ def test_key_that_was_written_by_hand_counts_as_a_run(site, workers, value):
     assert site.within(0.4, lambda: workers.starts)
 
 
+@pytest.mark.parametrize("value", ["", '{"interval_seconds": 4}'])
+def test_record_without_a_lease_keeps_the_schedule_through_deployments(site, workers, value):
+    workers.call("put", KEY, value)
+    began_at = workers.operator.loop.time()
+    for _ in range(5):
+        worker = workers.add(4)
+        site.run(1.2)
+        workers.stop(worker)
+    assert [4 <= start - began_at <= 6.5 for start in workers.starts] == [True]
+
+
 # ------------------------------------------------------------------------------------ real threads
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("method", "arguments"), [("run_every", [0.01]), ("run_as_leader", [])])
+def test_each_run_has_a_new_thread_that_then_exits(etcd, method, arguments):
+    threads = SimpleQueue()
+    start = getattr(etcd.client, method)
+    with start(NAME, *arguments, lambda _: threads.put(threading.current_thread())):
+        first = threads.get(timeout=30)
+        assert threads.get(timeout=30) is not first
+        wait_for(lambda: not first.is_alive(), 30, "the first thread to exit")
 
 
 @pytest.mark.slow

@@ -30,6 +30,9 @@ from pyetcd.protocol.v2_errors import EtcdError
 # Any other exception propagates from `Renewal.run`.
 Renew: TypeAlias = Callable[[str, float], Awaitable[float]]
 
+# The warning for the first of a series of denials, with what is being renewed and the error
+DENIED: Final = "the renewal of %s was denied, so it will expire unless access is restored: %s"
+
 RENEWALS_PER_TTL: Final = 4
 # How many of a client's locks watch their own key over HTTP/1.1. Each watch takes a connection, and
 # a client that ran out of file descriptors could not renew any of them.

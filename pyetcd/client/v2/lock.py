@@ -20,12 +20,12 @@ from pyetcd.base.system import real_time as time
 from pyetcd.client.cleanup import Cleanup
 from pyetcd.client.errors import ClientError, Unavailable
 from pyetcd.client.forks import Origin
-from pyetcd.client.renewal import Renewal
+from pyetcd.client.renewal import DENIED, Renewal
 from pyetcd.client.v2.background import first_of
 from pyetcd.client.v2.client import Client
 from pyetcd.client.v2.watch import wait_for_change
 from pyetcd.client.v2.wire import Node
-from pyetcd.protocol.v2_errors import EtcdError, KeyExists, KeyNotFound
+from pyetcd.protocol.v2_errors import EtcdError, KeyExists, KeyNotFound, Unauthorized
 
 log = logging.getLogger(__name__)
 
@@ -143,6 +143,8 @@ class _Candidate:
         self._token = 0
         self._is_first = False
         self._may_exist = True
+        # Whether a refresh has been denied since the last one that succeeded
+        self._is_denied = False
         self._renewal = Renewal()
         self._renewal.start(time.monotonic(), ttl_seconds)
         self._keeper: asyncio.Task[None] | None = None
@@ -252,6 +254,12 @@ class _Candidate:
             )
         except KeyNotFound:
             return 0
+        except Unauthorized as error:
+            if not self._is_denied:
+                log.warning(DENIED, f"the lock {self.key}", error)
+            self._is_denied = True
+            raise
+        self._is_denied = False
         return self._ttl_seconds if event.node.created_index == self._token else 0
 
     async def _wait_deleted(self) -> None:

@@ -10,10 +10,11 @@ from typing import Final
 
 from pyetcd.base.system import real_time as time
 from pyetcd.client.cleanup import MIN_WAIT_SECONDS, Cleanup
-from pyetcd.client.errors import LeaseNotFound, Refused
-from pyetcd.client.renewal import Renewal
+from pyetcd.client.errors import ClientError, LeaseNotFound, Refused
+from pyetcd.client.renewal import DENIED, Renewal
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.startup import denies_access
 from pyetcd.client.v3.tenure import LeaseLost as LeaseLost
 from pyetcd.client.v3.tenure import Tenure, running
 from pyetcd.client.v3.wire import counted
@@ -59,6 +60,8 @@ class Lease:
         self._was_missing = False
         # How long a cleanup is worth waiting for after the lease is lost
         self._grace_seconds = MIN_WAIT_SECONDS
+        # Why a renewal has been denied since the last one that succeeded, or ""
+        self._denial = ""
         # See `hold`.
         self._on_overdue: Callable[[], None] | None = None
 
@@ -87,14 +90,14 @@ class Lease:
 
     async def renew(self) -> None:
         """Keep the lease alive, and return once it is lost."""
-        renewals = self._gateway.background.renewals
-        renew = partial(keep_alive, self._gateway, self.id)
+        renewals, renew = self._gateway.background.renewals, self._renew_once
         try:
             while True:
                 await self._renewal.run(renewals, renew, partial(renew, is_background=True))
                 if self._on_overdue is None or self._renewal.is_gone or self._tenure.is_over:
                     break
-                self._on_overdue()
+                if not self._denial:  # That has been logged, and is not an outage.
+                    self._on_overdue()
                 await self._renewal.revive(renewals, renew)
         except Exception:
             self._end()
@@ -109,8 +112,32 @@ class Lease:
         return await self._clean_up(self._send_revocation, ends_lease=True)
 
     async def _make_fresh(self) -> None:
-        renewals = self._gateway.background.renewals
-        await self._renewal.make_fresh(renewals, partial(keep_alive, self._gateway, self.id))
+        await self._renewal.make_fresh(self._gateway.background.renewals, self._renew_once)
+
+    async def _renew_once(self, url: str, seconds: float, *, is_background: bool = False) -> int:
+        try:
+            ttl_seconds = await keep_alive(
+                self._gateway, self.id, url, seconds, is_background=is_background
+            )
+        except ClientError as error:
+            if denies_access(error):
+                if not self._denial:
+                    log.warning(DENIED, f"lease {self.id:x}", error)
+                self._denial = str(error)
+            raise
+        if ttl_seconds:
+            self._denial = ""
+        return ttl_seconds
+
+    @contextmanager
+    def _explaining_loss(self) -> Iterator[None]:
+        """Add any denial of the renewals to a LeaseLost that the block raises for this lease."""
+        try:
+            yield
+        except LeaseLost as error:
+            if error.lease_id == self.id:
+                error._denial = self._denial
+            raise
 
     def _end(self) -> None:
         self._renewal.stop()
@@ -235,14 +262,14 @@ async def hold(
     """
     lease = await create(gateway, ttl_seconds)
     lease._on_overdue = on_overdue
-    with kept_alive(lease):
+    with kept_alive(lease), lease._explaining_loss():
         try:
             with lease._tenure.interrupting(lease.id):
                 yield lease
         finally:
             was_held = await lease.revoke()
-    if not was_held:
-        raise LeaseLost(lease.id)
+        if not was_held:
+            raise LeaseLost(lease.id)
 
 
 def give_up_all(gateway: GatewayClient) -> None:

@@ -90,7 +90,7 @@ async def acquire(
         owns_lease=lease is None,
         reads_owner=wait_seconds is not None,
     )
-    with nullcontext() if used is lease else kept_alive(used):
+    with nullcontext() if used is lease else kept_alive(used), used._explaining_loss():
         tenure = candidate.tenure
         try:
             with used._tenure.on_end(tenure.end), tenure.interrupting(used.id):
@@ -107,8 +107,8 @@ async def acquire(
             raise
         finally:
             was_held = await candidate.leave(waits=not deadline.has_given_up)
-    if not was_held:
-        raise LeaseLost(used.id)
+        if not was_held:
+            raise LeaseLost(used.id)
 
 
 async def _lease_for(gateway: GatewayClient, lease: Lease | int | None, ttl_seconds: int) -> Lease:
@@ -116,7 +116,8 @@ async def _lease_for(gateway: GatewayClient, lease: Lease | int | None, ttl_seco
     if isinstance(lease, Lease) and lease._gateway.background is gateway.background:
         lease._renewal.origin.check()
         if not lease.is_held:
-            raise LeaseLost(lease.id)
+            with lease._explaining_loss():
+                raise LeaseLost(lease.id)
         return lease
     request = asyncio.create_task(
         create(gateway, ttl_seconds) if lease is None else adopt(gateway, id_of(lease))

@@ -12,7 +12,7 @@ from pyetcd.client.renewal import RENEWALS_PER_TTL
 from pyetcd.client.v3.deletion import watch_for_deletion
 from pyetcd.client.v3.gateway import LOGIN_NEEDED, GatewayClient
 from pyetcd.client.v3.kv import execute
-from pyetcd.client.v3.lease import Lease, hold
+from pyetcd.client.v3.lease import Lease, LeaseLost, hold
 from pyetcd.client.v3.startup import START_SECONDS, denies_access
 from pyetcd.client.v3.tenure import first_of
 from pyetcd.client.v3.wire import (
@@ -109,7 +109,12 @@ class Registration:
             try:
                 async with hold(self._gateway, ttl_seconds, on_overdue=warn) as lease:
                     self._lease_id = lease.id
-                    await self._keep_key(lease)
+                    try:
+                        await self._keep_key(lease)
+                    except LeaseNotFound:
+                        if lease._denial:
+                            raise LeaseLost(lease.id) from None  # This will give the reason.
+                        raise
             except Exception as error:
                 if self._prevents_start(error):
                     self._start_error = error

@@ -10,11 +10,16 @@ from pyetcd.client.errors import ClientError
 class LeaseLost(ClientError):
     """A lease expired or was revoked while in use, or a lock's key was deleted."""
 
+    # Why the cluster has denied the lease's last renewal, if it has
+    _denial = ""
+
     def __init__(self, lease_id: int) -> None:
         super().__init__(lease_id)
         self.lease_id = lease_id
 
     def __str__(self) -> str:
+        if self._denial:
+            return f"lease {self.lease_id:x} was lost, as its renewals were denied: {self._denial}"
         return f"lease {self.lease_id:x} or its key was deleted, or no member renewed it in time"
 
 

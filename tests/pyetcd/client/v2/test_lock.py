@@ -11,7 +11,7 @@ import pytest
 from pyetcd.client.renewal import MAX_HOLDER_WATCHES
 from pyetcd.client.transport import NoAnswer
 from pyetcd.client.v2 import Attempt, Election, Lock, LockLost, NotEtcd, Refused, Unavailable
-from pyetcd.protocol.v2_errors import BY_CODE, EventIndexCleared
+from pyetcd.protocol.v2_errors import BY_CODE, EventIndexCleared, Unauthorized
 from tests.pyetcd.client.v2.fake_cluster import FakeCluster, State, cancel, now
 from tests.support.virtual_time import virtual
 
@@ -594,3 +594,17 @@ async def test_lock_and_its_key_expire_together(ttl_seconds: int, is_refreshed: 
         await asyncio.sleep(seconds)
         assert (lock.held, bool(cluster.nodes)) == (is_held, is_held)
     await client.close()
+
+
+@virtual
+async def test_denied_refreshes_are_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    async def deny(*_: object) -> None:
+        raise Unauthorized("Insufficient credentials")
+
+    cluster = FakeCluster()
+    client = cluster.client()
+    async with Lock(client, "l", ttl_seconds=3) as lock:
+        client._refresh_at = deny  # type: ignore[method-assign, assignment]
+        await lock.lost.wait()
+    assert caplog.text.count("was denied, so it will expire") == 1
+    await cluster.close()

@@ -1,16 +1,21 @@
 """The context managers that the clients return for locks, watches and the like.
 
 Other client libraries return the lock or iterator directly, so it is easy to forget the `with`.
-These classes report that mistake; otherwise, the program would run unaware that it holds no lock.
+These classes report that mistake, and also a block that ends because it is garbage-collected.
+Otherwise, the program would run unaware that it holds no lock.
 """
 
+import asyncio
+import sys
 import warnings
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
 from functools import partial, wraps
 from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, cast
+
+from pyetcd.client.forks import Origin
 
 F = TypeVar("F", bound=Callable[..., Any])
 P = ParamSpec("P")
@@ -22,7 +27,11 @@ class _Explained:
 
     usage = "use a block: `with client.lock(…) as lock:` or `with client.watch(…) as events:`"
     is_used = False
+    # What the block keeps going, such as "the lock 'a'". Only internal blocks have none.
+    subject = ""
     _is_entered = False
+    # While the block is open, the process that has entered it and the event loop that serves it
+    _open_in: tuple[Origin, asyncio.AbstractEventLoop] | None = None
     # The wrapped context manager. It comes from `contextlib`, so it also works as a decorator.
     _manager: object
 
@@ -53,13 +62,29 @@ class _Explained:
     def __del__(self) -> None:
         if not self.is_used:
             warnings.warn(f"this call had no effect; {self.usage}", RuntimeWarning, stacklevel=2)
+        elif self.subject and self._open_in is not None and not sys.is_finalizing():
+            origin, loop = self._open_in
+            if not origin.is_inherited and loop.is_running():
+                warnings.warn(
+                    f"{self.subject} has ended, because its open block was garbage-collected;"
+                    " keep a reference to the block, or to the ExitStack that has entered it",
+                    RuntimeWarning,
+                    stacklevel=2,
+                )
 
 
 class Block(_Explained, AbstractContextManager[T]):
     """A context manager returned by `Client`."""
 
-    def __init__(self, manager: AbstractContextManager[T]) -> None:
+    def __init__(
+        self,
+        manager: AbstractContextManager[T],
+        subject: str = "",
+        find_loop: Callable[[], asyncio.AbstractEventLoop] | None = None,
+    ) -> None:
         self._manager: AbstractContextManager[T] = manager
+        self.subject = subject
+        self._find_loop = find_loop
 
     def __call__(self, function: F) -> F:
         """Decorate a function. Raises TypeError for coroutine and generator functions."""
@@ -75,7 +100,11 @@ class Block(_Explained, AbstractContextManager[T]):
 
     def __enter__(self) -> T:
         self._enter_once()
-        return self._manager.__enter__()
+        loop = None if self._find_loop is None else self._find_loop()
+        value = self._manager.__enter__()
+        if loop is not None:
+            self._open_in = Origin(), loop
+        return value
 
     def __exit__(
         self,
@@ -83,6 +112,7 @@ class Block(_Explained, AbstractContextManager[T]):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool | None:
+        self._open_in = None
         return self._manager.__exit__(kind, error, trace)
 
 
@@ -95,6 +125,11 @@ class AsyncBlock(_Explained, AbstractAsyncContextManager[T]):
         self._create = create
         self._manager: AbstractAsyncContextManager[T] = create()
 
+    def named(self, subject: str) -> Self:
+        """Set what a warning calls this block, and return the block."""
+        self.subject = subject
+        return self
+
     def again(self) -> "AsyncBlock[T]":
         """Return a new context manager for the same call, since a manager is single-use."""
         self.is_used = True
@@ -102,7 +137,9 @@ class AsyncBlock(_Explained, AbstractAsyncContextManager[T]):
 
     async def __aenter__(self) -> T:
         self._enter_once()
-        return await self._manager.__aenter__()
+        value = await self._manager.__aenter__()
+        self._open_in = Origin(), asyncio.get_running_loop()
+        return value
 
     async def __aexit__(
         self,
@@ -110,6 +147,7 @@ class AsyncBlock(_Explained, AbstractAsyncContextManager[T]):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool | None:
+        self._open_in = None
         return await self._manager.__aexit__(kind, error, trace)
 
 

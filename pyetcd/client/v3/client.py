@@ -493,17 +493,16 @@ class AsyncClient(LeaseCalls, Past, Admin):
 
         If the lease is lost, the block is cancelled at its next `await`, and LeaseLost is raised.
         """
-        return hold(self._gateway, ttl_seconds)
+        return hold(self._gateway, ttl_seconds).named(f"a lease of {ttl_seconds} s")
 
-    @async_block
-    async def register(
+    def register(
         self,
         key: Key,
         value: str | bytes,
         *,
         ttl_seconds: int = DEFAULT_TTL_SECONDS,
         required: bool = True,
-    ) -> AsyncIterator[None]:
+    ) -> AsyncBlock[None]:
         """Keep a key alive for the duration of an `async with` block. Useful for service discovery.
 
         The key is deleted when the block exits, or after `ttl_seconds` if the program crashes. If
@@ -514,6 +513,13 @@ class AsyncClient(LeaseCalls, Past, Admin):
         within 2.4 seconds even if the cluster is unavailable, and the client keeps trying. Invalid
         arguments and rejected credentials are still raised.
         """
+        block = self._register(key, value, ttl_seconds, required)
+        return block.named(f"the registration of {key!r}")
+
+    @async_block
+    async def _register(
+        self, key: Key, value: str | bytes, ttl_seconds: int, required: bool
+    ) -> AsyncIterator[None]:
         registration = Registration(
             self._gateway, self._registry.get(), key, value, ttl_seconds, is_required=required
         )
@@ -550,7 +556,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
         keep a former holder from writing, guard writes with `Lock.condition` or `Lock.token`.
         LeaseLost is also raised if this program's key is deleted while it is waiting.
         """
-        return acquire(self._gateway, name, EXCLUSIVE, value, ttl_seconds, wait_seconds, lease)
+        block = acquire(self._gateway, name, EXCLUSIVE, value, ttl_seconds, wait_seconds, lease)
+        return block.named(f"the lock {name!r}")
 
     def read_lock(
         self,
@@ -566,7 +573,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
         Any number of readers can hold the lock together. Readers and writers are served in the
         order in which they arrive, so neither can starve. Otherwise, this works like `lock`.
         """
-        return acquire(self._gateway, name, SHARED, value, ttl_seconds, wait_seconds, lease)
+        block = acquire(self._gateway, name, SHARED, value, ttl_seconds, wait_seconds, lease)
+        return block.named(f"the read lock {name!r}")
 
     def semaphore(
         self,
@@ -583,7 +591,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
         If programs pass different limits, each waits until fewer than its own limit are ahead of
         it. Otherwise, this works like `lock`.
         """
-        return acquire(self._gateway, name, up_to(limit), value, ttl_seconds, wait_seconds, lease)
+        block = acquire(self._gateway, name, up_to(limit), value, ttl_seconds, wait_seconds, lease)
+        return block.named(f"the slot of the semaphore {name!r}")
 
     def campaign(
         self,
@@ -602,7 +611,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
         If the leadership is lost, the block is cancelled at its next `await`, and LeaseLost is
         raised.
         """
-        return acquire(self._gateway, name, LEADERSHIP, value, ttl_seconds, wait_seconds, lease)
+        block = acquire(self._gateway, name, LEADERSHIP, value, ttl_seconds, wait_seconds, lease)
+        return block.named(f"the leadership of {name!r}")
 
     def run_as_leader(
         self,
@@ -666,10 +676,9 @@ class AsyncClient(LeaseCalls, Past, Admin):
         check_name(name)
         return next(iter((await read(self._gateway, oldest_candidate(name))).kvs), None)
 
-    @async_block
-    async def observe(
+    def observe(
         self, name: str, *, wait_seconds: float | None = None
-    ) -> AsyncIterator[AsyncIterator[KeyValue | None]]:
+    ) -> AsyncBlock[AsyncIterator[KeyValue | None]]:
         """Follow the leader of an election.
 
         Use it in an `async with` statement to get an async iterator. The iterator yields the
@@ -677,6 +686,12 @@ class AsyncClient(LeaseCalls, Past, Admin):
         short-lived leaders. It raises TimeoutError if nothing changes within `wait_seconds`, and
         remains usable afterwards.
         """
+        return self._observe(name, wait_seconds).named(f"the observation of {name!r}")
+
+    @async_block
+    async def _observe(
+        self, name: str, wait_seconds: float | None
+    ) -> AsyncIterator[AsyncIterator[KeyValue | None]]:
         check_name(name)
         async with Leaders(self._gateway, name, wait_seconds) as leaders:
             yield leaders

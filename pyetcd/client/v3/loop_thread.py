@@ -259,7 +259,8 @@ class LoopThread:
 
         if isinstance(manager, AsyncBlock):
             manager.is_used = True
-        return Block(hold())
+        subject = manager.subject if isinstance(manager, AsyncBlock | EventStream) else ""
+        return Block(hold(), subject, self._find_loop)
 
     def _pull(self, pop: Callable[[], T], fill: Callable[[], None]) -> Iterator[T]:
         """Return an iterator that takes items from a buffer with `pop`, and refills it with `fill`.

@@ -1,8 +1,11 @@
 """Typical mistakes get an error that says what to write."""
 
 import asyncio
+import gc
 import os
 import pickle
+import subprocess
+import sys
 import warnings
 from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any
@@ -14,6 +17,7 @@ from pyetcd.client.endpoints import Credentials
 from pyetcd.testing import Server
 from scripts.harness.processes import wait_for
 from tests.pyetcd.testing.calls import stop_clock
+from tests.support.polling import until
 
 URL = "http://127.0.0.1:1"
 Use = Callable[[Any], Any]
@@ -65,6 +69,62 @@ def test_decorator_that_would_release_before_the_function_runs_is_rejected(clien
 def test_forgotten_with_statement_is_reported(client: Client) -> None:
     with pytest.warns(RuntimeWarning, match="this call had no effect; use a block: `with"):
         client.lock("l")
+
+
+BLOCKS = {
+    "the registration of 'web/1'": lambda client: client.register("web/1", "address"),
+    "the lock 'a'": lambda client: client.lock("a"),
+    "the read lock 'a'": lambda client: client.read_lock("a"),
+    "the slot of the semaphore 'a'": lambda client: client.semaphore("a", 2),
+    "the leadership of 'a'": lambda client: client.campaign("a", "me"),
+    "a lease of 10 s": lambda client: client.lease(),
+    "the observation of 'a'": lambda client: client.observe("a"),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("subject", "use"), [*BLOCKS.items(), ("the watch of 'a'", lambda client: client.watch("a"))]
+)
+def test_open_block_that_is_collected_says_what_has_ended(
+    etcd: Server, subject: str, use: Use
+) -> None:
+    with pytest.warns(RuntimeWarning, match=f"^{subject} has ended, because") as caught:
+        use(etcd.client).__enter__()
+    assert len(caught) == 1
+    assert not etcd.client.lease_list()
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio
+@pytest.mark.parametrize("subject", BLOCKS)
+async def test_open_async_block_that_is_collected_says_what_has_ended(
+    etcd: Server, subject: str
+) -> None:
+    async with AsyncClient(etcd.url) as client:
+        with pytest.warns(RuntimeWarning, match=f"^{subject} has ended, because"):
+            await BLOCKS[subject](client).__aenter__()
+        await until(lambda: not etcd.client.lease_list())
+
+
+@pytest.mark.slow
+def test_block_that_ends_with_its_client_or_its_program_causes_no_warning(etcd: Server) -> None:
+    gc.collect()
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        with Client(etcd.url) as client:
+            block = client.register("a", "")
+            block.__enter__()
+        del block
+        gc.collect()
+    assert not caught
+    code = (
+        f"import os, pyetcd.client; block = pyetcd.client.Client('{etcd.url}').register('a', '')\n"
+        "block.__enter__()\n"
+        "if not os.fork(): del block\n"
+        "else: os.wait()"
+    )
+    ran = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert "has ended" not in ran.stderr
 
 
 @pytest.mark.asyncio

@@ -1,7 +1,6 @@
 """An application's settings, registration and scheduled job, for any framework."""
 
 import os
-import socket
 from contextlib import ExitStack
 
 from pydantic import BaseModel
@@ -33,8 +32,7 @@ def report(leadership: Lock) -> None:
 
 
 def start() -> ExitStack:
-    address = f"{socket.gethostname()}:8000"
-    key = f"app/hosts/{address}/{os.getpid()}"
+    address = os.environ.get("ADDRESS", "127.0.0.1:8000")
     running.enter_context(client.run_every("app/jobs/report", 60, report))
-    running.enter_context(client.register(key, address, required=False))
+    running.enter_context(client.register_service("app/hosts/", address))
     return running

@@ -91,6 +91,8 @@ class Cleanups:
 
     def __init__(self) -> None:
         self._running: dict[asyncio.Task[None], Cleanup] = {}
+        # The running cleanups for which `stop_waiting` has ended the wait
+        self._overdue: set[asyncio.Task[None]] = set()
         self._closing: asyncio.Task[None] | None = None
 
     def start(
@@ -104,10 +106,19 @@ class Cleanups:
         Callers and `close` wait for at most `wait_seconds`. If the cleanup has not succeeded when
         they stop waiting, `on_failure` receives the reason.
         """
+        if self._overdue:
+            wait_seconds = min(wait_seconds, MIN_WAIT_SECONDS)
         cleanup = Cleanup(work, wait_seconds, on_failure)
         self._running[cleanup.task] = cleanup
         cleanup.task.add_done_callback(self._running.pop)
         return cleanup
+
+    def stop_waiting(self) -> None:
+        """End the waits for the running cleanups, and keep later ones brief until those finish."""
+        for task, cleanup in self._running.items():
+            self._overdue.add(task)
+            task.add_done_callback(self._overdue.discard)
+            cleanup._settle(TimeoutError("no response"))
 
     async def close(self, then: Callable[[], Awaitable[object]]) -> None:
         """Wait for the cleanups as their callers would, cancel the rest, and then call `then`.

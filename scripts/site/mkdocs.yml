@@ -68,6 +68,7 @@ nav:
   - Use:
       - use/python-client.md
       - use/settings.md
+      - use/service-discovery.md
       - use/locks.md
       - use/web-applications.md
       - use/testing.md

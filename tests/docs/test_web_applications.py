@@ -47,8 +47,25 @@ def test_page_quotes_the_recipes() -> None:
 def test_recipes_pass_their_tests_and_the_type_checker(command: str, tmp_path: Path) -> None:
     shutil.copytree(RECIPES, tmp_path, dirs_exist_ok=True)
     variables = os.environ | {"MYPYPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    variables["ADDRESS"] = f"127.0.0.1:{free_port()}"
     subprocess.run(
         [sys.executable, "-m", *command.split()], cwd=tmp_path, env=variables, check=True
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["collectstatic --noinput", "check"])
+def test_management_commands_need_no_cluster(command: str, tmp_path: Path) -> None:
+    shutil.copytree(RECIPES, tmp_path, dirs_exist_ok=True)
+    with (tmp_path / "settings.py").open("a") as settings:
+        settings.write('INSTALLED_APPS = ["django.contrib.staticfiles"]\n')
+        settings.write('STATIC_URL, STATIC_ROOT = "/static/", "static"\n')
+    variables = {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{free_port()}", "HOME": str(tmp_path)}
+    subprocess.run(
+        [sys.executable, "manage.py", *command.split()],
+        cwd=tmp_path,
+        env=os.environ | variables,
+        check=True,
     )
 
 
@@ -64,11 +81,13 @@ class Application:
         self.client = Client(endpoints, timeout_seconds=30)
         self.client.put("app/config/greeting", "Hello")
         flags = SERVERS[server].format(self._port).split()
+        variables = {"ETCDCTL_ENDPOINTS": ",".join(endpoints), "HOME": str(folder)}
+        variables["ADDRESS"] = f"127.0.0.1:{self._port}"
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
                 [sys.executable, "-m", server, "--workers=3", *flags],
                 cwd=folder,
-                env=os.environ | {"ETCDCTL_ENDPOINTS": ",".join(endpoints), "HOME": str(folder)},
+                env=os.environ | variables,
                 stdout=log,
                 stderr=log,
                 start_new_session=True,

@@ -38,6 +38,7 @@ class Service:
         assert "no worker reports" in self.run(IMPORT, status=1)
         flags = f"--port={self._port} --workers=2 --timeout-worker-healthcheck={SECONDS}"
         self._log = folder / "log"
+        application = application | {"ADDRESS": f"127.0.0.1:{self._port}"}
         process = subprocess.Popen(
             enter([sys.executable, "-m", "uvicorn", *flags.split(), "fastapi_app:app"]),
             cwd=folder,

@@ -7,9 +7,11 @@ They are checked in, because editors and documentation tools only read source co
 import os
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, Self, TypeVar, Unpack
 
 from pyetcd.client.environment import read_arguments
+from pyetcd.client.stop_signals import StopSignals
 from pyetcd.client.v3.block import Block
 from pyetcd.client.v3.blocking_admin import BlockingAdmin
 from pyetcd.client.v3.callbacks import in_new_threads, in_thread
@@ -169,6 +171,32 @@ class Client(BlockingAdmin):
             gateway, cancel_on_close, prefix, parse, cache_file, nested=nested, report=report
         )
         return settings._open(self._run, self._find_loop)
+
+    def register_service(
+        self, prefix: Key, address: str, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
+    ) -> Block[None]:
+        """List this process's server under `prefix` for the duration of a `with` block.
+
+        `address` is the HOST:PORT that callers use. The block starts at once, and the client
+        registers the key `ADDRESS/PID` there as soon as that address accepts connections. It keeps
+        the key alive as `register` does, and logs and retries all failures.
+
+        The block installs handlers for SIGTERM and SIGINT, so enter it in the main thread, after
+        the server has installed its own. The server gets such a signal a second after the key has
+        been deleted, or after about three seconds if the cluster does not respond.
+
+        Raises ValueError if the address is invalid.
+        """
+
+        @contextmanager
+        def hold_signals() -> Iterator[None]:
+            with (
+                StopSignals() as signals,
+                self._hold(self._client._list_service(prefix, address, ttl_seconds, signals)),
+            ):
+                yield
+
+        return Block(hold_signals(), f"the registration of {address!r}", self._find_loop)
 
     def run_as_leader(
         self,

@@ -15,6 +15,7 @@ from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.environment import read_arguments
 from pyetcd.client.forks import PerProcess
 from pyetcd.client.open_blocks import OpenBlocks
+from pyetcd.client.stop_signals import StopSignals
 from pyetcd.client.v3.admin import Admin
 from pyetcd.client.v3.admission import EXCLUSIVE, LEADERSHIP, SHARED, up_to
 from pyetcd.client.v3.block import AsyncBlock, async_block
@@ -32,6 +33,7 @@ from pyetcd.client.v3.namespace import Limited, Namespace
 from pyetcd.client.v3.past import Past
 from pyetcd.client.v3.registration import Registration, Registry
 from pyetcd.client.v3.schedule import Schedule, check_takes_leadership
+from pyetcd.client.v3.service import Service
 from pyetcd.client.v3.settings.last_good import Parse, Parsed
 from pyetcd.client.v3.settings.live import AsyncSettings
 from pyetcd.client.v3.stm import AsyncStm, run
@@ -531,6 +533,38 @@ class AsyncClient(LeaseCalls, Past, Admin):
         finally:
             registration.task.cancel()
             await asyncio.wait([registration.task])
+
+    def register_service(
+        self, prefix: Key, address: str, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
+    ) -> AsyncBlock[None]:
+        """List this process's server under `prefix` for the duration of an `async with` block.
+
+        `address` is the HOST:PORT that callers use. The block starts at once, and the client
+        registers the key `ADDRESS/PID` there as soon as that address accepts connections. It keeps
+        the key alive as `register` does, and logs and retries all failures.
+
+        The block installs handlers for SIGTERM and SIGINT, so enter it in the main thread, after
+        the server has installed its own. The server gets such a signal a second after the key has
+        been deleted, or after about three seconds if the cluster does not respond.
+
+        Raises ValueError if the address is invalid.
+        """
+
+        @async_block
+        async def hold_signals() -> AsyncIterator[None]:
+            with StopSignals() as signals:
+                async with self._list_service(prefix, address, ttl_seconds, signals):
+                    yield
+
+        return hold_signals().named(f"the registration of {address!r}")
+
+    def _list_service(
+        self, prefix: Key, address: str, ttl_seconds: int, signals: StopSignals
+    ) -> AsyncBlock[None]:
+        service = Service(
+            self._gateway, self._registry.get(), prefix, address, ttl_seconds, signals
+        )
+        return service.listed(self._cancel_on_close)
 
     # ----------------------------------------------------------------------- locks and elections
 

@@ -30,6 +30,8 @@ from pyetcd.protocol.messages.rpc import PutResponse
 
 log = logging.getLogger(__name__)
 
+CLIENT_CLOSED: Final = "%s is no longer registered, because its client was closed"
+
 # The pause after a deletion or a revocation, in case another program keeps repeating it
 _PAUSE_SECONDS: Final = 0.25
 # The pause after an outage or a failed request
@@ -80,12 +82,16 @@ class Registration:
         if self._start_error is not None:
             raise self._start_error
 
+    def retry_all_errors(self) -> None:
+        """Log and retry even the first attempt's errors, because nobody calls `wait_started`."""
+        self._started.set()
+
     @contextmanager
     def warning_if_stopped(self) -> Iterator[None]:
         """Log a warning if closing the client stops the task within the block."""
 
         def warn(_: object) -> None:
-            log.warning("%s is no longer registered, because its client was closed", self._key)
+            log.warning(CLIENT_CLOSED, self._key)
 
         self.task.add_done_callback(warn)
         try:

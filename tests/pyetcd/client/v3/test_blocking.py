@@ -12,7 +12,7 @@ NAMES = [name for name in dir(AsyncClient) if name[0] != "_" and name != "close"
 # Their docstrings differ, because blocks and callbacks behave differently without asyncio.
 DIFFERENT = {
     *("watch", "watch_prefix", "mapping", "stm", "run_as_leader", "run_every"),
-    *("lease", "register", "lock", "campaign", "observe"),
+    *("lease", "register", "register_service", "lock", "campaign", "observe"),
 }
 
 
@@ -36,7 +36,9 @@ def test_method_has_the_same_parameters_and_a_docstring_of_its_own(name: str) ->
 @pytest.mark.parametrize(
     "name",
     sorted(
-        {*NAMES} - {"from_environment", "stm", "mapping", "settings", "run_as_leader", "run_every"}
+        {*NAMES}
+        - {"from_environment", "stm", "mapping", "settings", "run_as_leader", "run_every"}
+        - {"register_service"}
     ),
 )
 def test_method_forwards_every_argument(name: str) -> None:

@@ -2,14 +2,15 @@
 
 import os
 
-from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, JsonResponse
 from django.urls import path
 
 
 def greet(request: HttpRequest) -> JsonResponse:
-    return JsonResponse({"greeting": settings.CONFIG.value.greeting})
+    import cluster
+
+    return JsonResponse({"greeting": cluster.config.value.greeting})
 
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "settings")

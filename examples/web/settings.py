@@ -1,7 +1,4 @@
 """The settings module of the Django project."""
 
-import cluster
-
-CONFIG = cluster.config
 ALLOWED_HOSTS = ["localhost", "127.0.0.1", "testserver"]
 ROOT_URLCONF = "django_app"

@@ -195,7 +195,9 @@ async def test_block_is_interrupted_when_its_ttl_passes_without_a_renewal(
     await hold_until_lost(cluster.client, leases)
     cleanup_seconds = MIN_WAIT_SECONDS if fault == "hung" else 0
     assert cluster.now() - started_at == pytest.approx(TTL + cleanup_seconds, abs=0.01)
-    assert (leases[0].is_held, leases[0].is_left, caplog.text) == (False, False, "")
+    assert (leases[0].is_held, leases[0].is_left) == (False, False)
+    warnings = ["was denied" in message for message in caplog.messages]
+    assert warnings == ([True] if fault == "denied" else [])
 
 
 @virtual

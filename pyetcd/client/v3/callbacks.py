@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import queue
+import sys
 import threading
 import weakref
 from collections.abc import Awaitable, Callable
@@ -92,7 +93,23 @@ def in_new_threads(job: Callable[[T], object]) -> Callable[[T], Awaitable[None]]
     Libraries such as Django keep a connection per thread, which may be dead by the next call.
     """
     call = _guarded(job, "the job")
-    return lambda argument: Helper().run(call, argument)
+
+    def run(argument: T) -> None:
+        try:
+            call(argument)
+        finally:
+            _close_django_connections()
+
+    return lambda argument: Helper().run(run, argument)
+
+
+def _close_django_connections() -> None:
+    """Close this thread's connections, which would pile up until a full garbage collection."""
+    # Another thread may still be importing these modules.
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    connections = getattr(sys.modules.get("django.db"), "connections", None)
+    if settings is not None and connections is not None and settings.configured:
+        connections.close_all()
 
 
 def _guarded(callback: Callable[[T], object], role: str) -> Callable[[T], None]:

@@ -3,6 +3,8 @@
 import asyncio
 import json
 import math
+import subprocess
+import sys
 import threading
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
@@ -252,6 +254,33 @@ def test_each_run_has_a_new_thread_that_then_exits(etcd, method, arguments):
         first = threads.get(timeout=30)
         assert threads.get(timeout=30) is not first
         wait_for(lambda: not first.is_alive(), 30, "the first thread to exit")
+
+
+@pytest.mark.slow
+def test_run_closes_its_django_connection_even_if_it_fails(etcd, tmp_path):
+    code = f"""if True:
+        import queue
+        from django.conf import settings
+        from django.db import connections
+        from pyetcd.client import Client
+
+        def job(_):
+            if not settings.configured:
+                return used.put(None)
+            connections["default"].connect()
+            used.put(connections["default"])
+            raise ValueError("a bug")
+
+        used, database = queue.SimpleQueue(), dict(ENGINE="django.db.backends.sqlite3", NAME="db")
+        with Client("{etcd.url}").run_every("job", 0.01, job):
+            used.get(), used.get()
+            settings.configure(DATABASES=dict(default=database))
+            first = next(filter(None, iter(used.get, 0)))
+            used.get()
+            assert first.connection is None
+    """
+    ran = subprocess.run([sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True)
+    assert (ran.returncode, "ImproperlyConfigured" in ran.stderr) == (0, False), ran.stderr
 
 
 @pytest.mark.slow

@@ -65,6 +65,7 @@ class Program:
         shutil.copytree(ROOT / "examples" / "web", folder)
         self.folder, self.port, self.stack = folder, free_port(), stack
         self.variables = os.environ | variables | {"HOME": str(folder), "PYTHONUNBUFFERED": "1"}
+        self.variables["ADDRESS"] = f"127.0.0.1:{self.port}"
 
     def start(self) -> None:
         command = [sys.executable, *self.arguments.format(self.port).split()]
@@ -89,7 +90,14 @@ class Gunicorn(Program):
 
 
 class Preloaded(Gunicorn):
+    """Loads the settings before the fork, as the projects that follow earlier manuals do."""
+
     arguments = f"{Gunicorn.arguments} --preload"
+
+    def start(self) -> None:
+        with (self.folder / "settings.py").open("a") as settings:
+            settings.write("import cluster\nCONFIG = cluster.config\n")
+        super().start()
 
 
 class Uvicorn(Program):
@@ -133,7 +141,7 @@ class Command(Program):
         (self.folder / "log").touch()
 
     def greet(self) -> str:
-        code = "from django.conf import settings; print(settings.CONFIG.value.greeting)"
+        code = "import cluster; print(cluster.config.value.greeting)"
         return self.output("manage.py", "shell", "--verbosity=0", "-c", code)
 
     def output(self, *arguments: str) -> str:

@@ -127,6 +127,7 @@ from raft.runtime.node import Leadership, Node
 from raft.runtime.peer_events import PeerEvents
 from raft.runtime.snapshot_policy import SnapshotPolicy
 from raft.storage.disk import DirectoryInUse, DiskStorage, StorageConfig, bootstrap
+from raft.storage.estimate import StorageEstimate, estimate_storage
 from raft.storage.filesystem import UnsuitableFileSystem
 from raft.storage.format_1 import read_snapshot_1, read_storage_1
 from raft.storage.inspection import (
@@ -236,6 +237,8 @@ __all__ = [
     # Tools for the files of a stopped server.
     "Inspection",
     "inspect_storage",
+    "StorageEstimate",
+    "estimate_storage",
     "lock_storage",
     "is_locked_by_killed_process",
     "truncate_log",

@@ -35,6 +35,7 @@ from pyetcd.member.bootstrap import (
     needs_conversion,
 )
 from pyetcd.member.bootstrap.legacy_ports import without_busy_legacy_ports
+from pyetcd.member.bootstrap.long_log import warn_of_long_log
 from pyetcd.member.bootstrap.without_data import Waiting
 from pyetcd.member.environment import PRODUCTION, Environment
 from pyetcd.member.initial_root import locking_commands
@@ -45,7 +46,7 @@ from pyetcd.moved import logger_name
 from pyetcd.server.cluster.cluster_version import ANNOUNCEMENT
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.leadership.leader_priority import introduce
-from pyetcd.server.memory.plan import choose_plan
+from pyetcd.server.memory.plan import Plan, choose_plan
 from pyetcd.server.peer_events import PeerEvents
 from pyetcd.server.server import MemberServer
 from pyetcd.server.startup.data_dir import TAKEOVER
@@ -230,6 +231,7 @@ class RunningMember:
             if not config.is_in_memory:
                 # This comes after the checks above, so that wrong flags leave etcd's data alone.
                 await _take_over_if_needed(config, environment)
+                warn_of_long_log(storage, _memory_plan(config, environment))
             real_network = bootstrap.real_network(certificates.peers.client)
 
             def open_ports(waiting: Waiting, for_clients: bool = True) -> WaitingPorts:
@@ -493,10 +495,14 @@ async def _take_over_if_needed(config: Config, environment: Environment) -> None
         from pyetcd.backup.takeover import take_over
 
         environment.on_stage(lambda: f"converting the data of etcd in {config.data_dir}")
-        limit = environment.memory_limit
-        container = limit() if callable(limit) else limit
-        memory = choose_plan(config, container, environment.machine_memory())
+        memory = _memory_plan(config, environment)
         await run_to_end("takeover", lambda: take_over(config, memory))
+
+
+def _memory_plan(config: Config, environment: Environment) -> Plan:
+    limit = environment.memory_limit
+    container = limit() if callable(limit) else limit
+    return choose_plan(config, container, environment.machine_memory())
 
 
 def _core_config(config: Config, member_id: int, environment: Environment) -> raft.CoreConfig:

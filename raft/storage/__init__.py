@@ -7,6 +7,7 @@
 - `sample_file` keeps what a server knows of its log beyond the newest snapshot.
 - `recovery` combines a log and a snapshot, using pure functions.
 - `inspection` checks for corruption without changing anything, and can truncate a corrupt log.
+- `estimate` tells how much a restart will read.
 - `filesystem` abstracts the file operations, which the simulator replaces. `memory` implements them
   without a disk, and `windows` has the calls that differ on Windows.
 

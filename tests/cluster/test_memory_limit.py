@@ -78,6 +78,28 @@ def test_member_on_a_small_machine_keeps_the_data_that_it_had_before(tmp_path, m
         assert [put(member, f"new {number}") for number in range(20)].count("") == 16
 
 
+def test_member_warns_of_a_log_beyond_its_limit_and_replaces_it_at_once(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", IMPORT_PATH)
+    program = "from pyetcd import cli; cli.container_limit = lambda: {} << 20; cli.main()"
+    command = [sys.executable, "-c", program.format(4096)]
+    with Cluster(tmp_path, size=1, command=command) as cluster:
+        (member,) = cluster.members
+
+        def restart(mebibytes: int) -> str:
+            member.kill()
+            member.command, start = (
+                [sys.executable, "-c", program.format(mebibytes)],
+                len(member.log),
+            )
+            cluster.start()
+            return member.log[start:]
+
+        assert [put(member, "key") for _ in range(40)] == [""] * 40
+        assert "for one start" in restart(32).partition("starting member")[0]
+        wait_for(lambda: "saved the snapshot" in member.log or None, 30, "a snapshot")
+        assert "for one start" not in restart(32)
+
+
 @pytest.mark.parametrize(("backups", "value_bytes"), [("failing", 1000), ("working", 30_000)])
 def test_recommended_cluster_accepts_the_quota_that_it_reports(tmp_path, backups, value_bytes):
     if reason := hosts.why_not():

@@ -8,6 +8,7 @@ with invalid flags has no side effects.
 - `auto.py` starts a member that may have lost its data. `founding.py` decides whether it may
   bootstrap a new cluster, and `set_aside.py` moves unusable files out of the way.
 - `missing_disk.py` keeps a deployed member from starting empty while its disk is not mounted.
+- `long_log.py` warns if the log may not fit in the member's memory.
 - `startup_ports.py` serves the ports in the meantime, and `remote.py` queries the other members.
 - `succession.py` detects that another member or cluster has superseded a running member.
 - `discovery.py`, `discovery_v3.py` and `srv.py` discover members that are not listed in the flags.

@@ -9,10 +9,11 @@ from enum import Enum, auto
 from ssl import SSLError
 from typing import Final, NamedTuple
 
+from pyetcd.base.certificates.connections import FAILED_CHECK
 from pyetcd.base.parsers.plain_text import plain_text
 from pyetcd.server.cluster.peer_pages import Unreachable
 from raft.transport.addresses import address_text, describe, is_path, parse_url
-from raft.transport.dialing import StepTimeout
+from raft.transport.dialing import DNS_LOOKUP, StepTimeout
 
 _MAX_DETAIL: Final = 200
 
@@ -66,9 +67,9 @@ def failure_at(url: str, symptom: Symptom, detail: str = "") -> Failure:
 def classify(url: str, error: StepTimeout | Unreachable) -> Failure:
     """Return the failure that an error of a request to `url` stands for."""
     if isinstance(error, StepTimeout):
-        if error.step in ("TLS handshake", "HTTP request"):
+        if error.is_connected:
             return failure_at(url, Symptom.SILENT, f"the {error.step} timed out")
-        if error.step == "DNS lookup":
+        if error.step == DNS_LOOKUP:
             return failure_at(url, Symptom.UNRESOLVED, "the lookup timed out")
         return failure_at(url, Symptom.NO_RESPONSE, "the connection timed out")
     match error.__cause__:
@@ -93,7 +94,7 @@ def _classify_tls(url: str, error: SSLError) -> Failure:
     if isinstance(error, ValueError):  # Only a failed verification is also a ValueError.
         detail = getattr(error, "verify_message", "") or str(error.args[-1])
         # Our own checks use etcd's words, which say "client" even for a server's certificate.
-        detail = detail.removeprefix("client certificate authentication failed: ")
+        detail = detail.removeprefix(FAILED_CHECK)
         return failure_at(url, Symptom.UNTRUSTED, detail.rstrip("."))
     if "alert" in reason:
         return failure_at(url, Symptom.DISTRUSTS, reason[reason.index("alert") :])

@@ -12,7 +12,7 @@ from typing import Final, Protocol, cast
 
 from raft.errors import PeerRejected, name_server, noun_for
 from raft.transport.addresses import describe, dialed, host_of, parse_url
-from raft.transport.dialing import begin_step
+from raft.transport.dialing import PEER_HANDSHAKE, begin_step
 from raft.transport.handshake import (
     ACCEPTED,
     MAGIC,
@@ -228,7 +228,7 @@ async def greet(
     If the URL uses TLS, an `Unanswered` error includes a hint that the peer may have rejected our
     certificate. Pass `suspect_certificate=False` to get the hint only after a TLS error.
     """
-    begin_step("peer handshake")
+    begin_step(PEER_HANDSHAKE)
     noun, (_, _, secure) = noun_for(hello.sender), parse_url(url)
     try:
         connection.write(MAGIC)

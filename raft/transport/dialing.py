@@ -30,6 +30,13 @@ RETRY_SECONDS: Final = 2.0
 # Steps that succeed but take longer than this are logged.
 SLOW_SECONDS: Final = 1.0
 
+# The steps of connecting, as messages name them
+DNS_LOOKUP: Final = "DNS lookup"
+TCP_CONNECTION: Final = "TCP connection"
+TLS_HANDSHAKE: Final = "TLS handshake"
+PEER_HANDSHAKE: Final = "peer handshake"
+HTTP_REQUEST: Final = "HTTP request"
+
 P = TypeVar("P", bound=asyncio.Protocol)
 T = TypeVar("T")
 Attempt: TypeAlias = Callable[[], Coroutine[None, None, T]]
@@ -46,6 +53,11 @@ class StepTimeout(TimeoutError):
         super().__init__(f"dial {target}: {step or 'connection'} timed out after {seconds:g} s")
         # The step that timed out, or "" if the first step had not begun yet.
         self.step = step
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether the other side's kernel had accepted the connection."""
+        return self.step in (TLS_HANDSHAKE, PEER_HANDSHAKE, HTTP_REQUEST)
 
 
 class _Steps:
@@ -198,16 +210,16 @@ async def race(
 async def _connect(
     connect: Callable[[str], Coroutine[None, None, T]], discard: Callable[[T], object], host: str
 ) -> T:
-    begin_step("DNS lookup")
+    begin_step(DNS_LOOKUP)
     addresses = await look_up(host)
-    begin_step("TCP connection")
+    begin_step(TCP_CONNECTION)
     return await race([partial(connect, address) for address in addresses], discard, overlap=True)
 
 
 @asynccontextmanager
 async def _tls_handshake(transport: asyncio.WriteTransport, host: str) -> AsyncIterator[str]:
     """Yield the name to verify the certificate against, and close the connection on error."""
-    begin_step("TLS handshake")
+    begin_step(TLS_HANDSHAKE)
     try:
         if transport.is_closing():
             raise ConnectionResetError

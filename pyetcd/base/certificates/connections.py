@@ -24,6 +24,9 @@ from pyetcd.moved import logger_name
 from raft.transport.addresses import host_of
 from raft.transport.open_tls import OpenTransports, TrackedTls
 
+# As in etcd, the message says "client" even if a server's certificate is rejected.
+FAILED_CHECK: Final = "client certificate authentication failed: "
+
 log = logging.getLogger(logger_name(__name__))
 
 # How long to wait before logging the same rejection again for the same host
@@ -194,8 +197,7 @@ class _Connection(TrackedTls):
             if self.chain is not None:
                 refusal = context.connections.checks.refusal(certificate, self.chain)
             if refusal:
-                # As in etcd, the message says "client" even if a server's certificate is rejected.
-                text = f"client certificate authentication failed: {refusal}"
+                text = f"{FAILED_CHECK}{refusal}"
                 # Keep the error out of this frame's variables, or the two would form a cycle.
                 raise self._log_failed_check(context, text)
             if self.server_side and self.chain is not None:

@@ -15,6 +15,9 @@ from pyetcd.client.v3.leader_probe import LeaderProbe
 from pyetcd.client.v3.tenure import running
 from pyetcd.client.v3.wire import KeyValue
 
+# The start of the advice with which the first line of a timeout's message ends
+OWNER_ADVICE: Final = "; the value of the oldest key below"
+
 # How long a request may take before all endpoints are asked, and the pause before each repeat
 _PATIENCE_SECONDS: Final = 0.25
 # How long they get to respond, which must allow for a few new connections through a balancer
@@ -74,7 +77,7 @@ class Deadline:
 
     def _taken_by(self, owner: KeyValue | None) -> TimeoutError:
         # Programs may compare the first line.
-        text = f"{self._failure}; the value of the oldest key below {self._name}/ names the owner"
+        text = f"{self._failure}{OWNER_ADVICE} {self._name}/ names the owner"
         if owner is not None:
             # etcd's own clients leave the value empty.
             name = owner.value[:_OWNER_BYTES].decode(errors="replace") or owner.key

@@ -25,11 +25,11 @@ from pyetcd.protocol.messages.lease import (
     LeaseRevokeResponse,
 )
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, LeaseKeepAliveResponse
+from pyetcd.protocol.v3_errors import LEASE_EXISTS
 
 log = logging.getLogger(__name__)
 
 DEFAULT_TTL_SECONDS: Final = 10
-_EXISTS: Final = "etcdserver: lease already exists"
 
 # The leases that this process is keeping alive, and their event loops
 _kept: Final["dict[Lease, asyncio.AbstractEventLoop]"] = {}
@@ -80,8 +80,8 @@ class Lease:
         try:
             granted = await self._gateway.call(request, LeaseGrantResponse, idempotent=True)
         except Refused as error:
-            # _EXISTS means that an earlier attempt created the lease, but its response was lost.
-            if error.message != _EXISTS:
+            # If the lease exists, an earlier attempt has created it, but its response was lost.
+            if error.message != LEASE_EXISTS[1]:
                 raise
         else:
             # A slow grant reports only the time that is left.

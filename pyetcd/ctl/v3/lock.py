@@ -12,7 +12,7 @@ import click
 
 from pyetcd.client.errors import NO_QUORUM
 from pyetcd.client.v3.admission import EXCLUSIVE
-from pyetcd.client.v3.deadline import NoResponse
+from pyetcd.client.v3.deadline import OWNER_ADVICE, NoResponse
 from pyetcd.client.v3.lease import LeaseLost
 from pyetcd.client.v3.lock import Lock, acquire
 from pyetcd.client.v3.watch_connection import Compacted, Disconnected, WatchConnection
@@ -257,5 +257,5 @@ def _describe_timeout(error: TimeoutError) -> str:
     """Leave out how to find an owner who is named anyway, unless a script may compare the text."""
     first, _, owner = str(error).partition("\n")
     if owner and sys.stderr.isatty():
-        return f"{first.partition('; the value of the oldest key')[0]}\n{owner}"
+        return f"{first.partition(OWNER_ADVICE)[0]}\n{owner}"
     return str(error)

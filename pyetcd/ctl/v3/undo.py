@@ -18,7 +18,7 @@ from pyetcd.ctl.shell import key_command, quote
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.connection import bad_arguments
 from pyetcd.ctl.v3.moment import lacks_method
-from pyetcd.protocol.messages.history import MAX_UNDONE_REVISIONS
+from pyetcd.protocol.messages.history import MAX_UNDONE_REVISIONS, NO_REVISION
 
 _RANGE: Final = re.compile(r" *([1-9][0-9]{,17})(?:-([1-9][0-9]{,17}))? *")
 # Matches credentials in a list of endpoints, where the scheme is optional.
@@ -55,7 +55,7 @@ def reimport_command(
 
 def lacks_undo(error: Refused | NotEtcd) -> bool:
     """Return whether a revert request failed because the server lacks support for `--only`."""
-    return lacks_method(error) or "a revision is missing" in str(error)
+    return lacks_method(error) or NO_REVISION in str(error)
 
 
 def _program(settings: Settings) -> tuple[str, Settings]:

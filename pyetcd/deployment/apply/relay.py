@@ -39,6 +39,7 @@ def _serve() -> None:
     connection = Socket()
     for line in sys.stdin:
         (method, *arguments), data, problem = json.loads(line), b"", ""
+        is_refused = False
         try:
             if method == "exchange":
                 data = connection.exchange(base64.b64decode(arguments[0]))
@@ -46,7 +47,8 @@ def _serve() -> None:
                 getattr(connection, method)(*arguments)
         except OSError as error:
             problem = error.strerror or str(error)
-        sys.stdout.write(json.dumps([base64.b64encode(data).decode(), problem]) + "\n")
+            is_refused = isinstance(error, ConnectionRefusedError)
+        sys.stdout.write(json.dumps([base64.b64encode(data).decode(), problem, is_refused]) + "\n")
         sys.stdout.flush()
 
 

@@ -172,13 +172,14 @@ class Relay:
             self.process.stdin.write(f"{json.dumps(request)}\n".encode())
             self.process.stdin.flush()
             line = _in_background(self.process.stdout.readline).result(2 * RESPONSE_SECONDS)
-            data, problem = json.loads(line)
+            data, problem, is_refused = json.loads(line)
         except (OSError, ValueError):
             self.process.kill()
             self.process.wait()
             raise OSError("the SSH connection was lost") from None
         if problem:
-            raise OSError(_CONTROL.sub("", problem).lower())
+            kind = ConnectionRefusedError if is_refused else OSError
+            raise kind(_CONTROL.sub("", problem).lower())
         return base64.b64decode(data)
 
 

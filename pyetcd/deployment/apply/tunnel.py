@@ -51,7 +51,7 @@ class Routes:
             except OSError as error:
                 errors.append(error)
                 is_reliable = (remote, host) in (self._known.get(url), (home, address.host))
-                if is_reliable and "refused" in str(error):
+                if is_reliable and isinstance(error, ConnectionRefusedError):
                     break  # The member is down, so the other routes would only take time.
             else:
                 self._known[url] = remote, host

@@ -32,7 +32,7 @@ from pyetcd.server.startup.identity import Identity
 from raft.transport import Network as PeerNetwork
 from raft.transport.addresses import address_text, describe, dialed, is_path, parse_url
 from raft.transport.connection import dial as dial_member
-from raft.transport.dialing import StepTimeout, begin_step, look_up, step_timeout
+from raft.transport.dialing import HTTP_REQUEST, StepTimeout, begin_step, look_up, step_timeout
 from raft.transport.handshake import Hello
 from raft.transport.network import HOST_OF_SOCKETS, Tcp
 
@@ -46,7 +46,6 @@ RESOLVE_SECONDS: Final = 10.0
 ASK_SECONDS: Final = 10.0
 
 _NOT_HTTP: Final = "did not send a valid HTTP response"
-_CONNECTED_STEPS: Final = ("TLS handshake", "HTTP request")
 _CLOSE: Final = {"Connection": "close"}
 
 
@@ -158,7 +157,7 @@ async def http_get(
         stream = await (network or Tcp()).connect(AsyncStream, host, port, tls=context)
     except (OSError, ValueError) as error:
         raise Unreachable(str(describe(error, dialed(host, port)))) from error
-    begin_step("HTTP request")
+    begin_step(HTTP_REQUEST)
     name = HOST_OF_SOCKETS if is_path(host) else address_text(host, port)
     try:
         with closing(Connection(stream, name, MAX_ANSWER_BYTES)) as connection:
@@ -221,7 +220,7 @@ async def _ask(url: str, network: Network, timeout_seconds: float) -> Finding:
     except StepTimeout as timeout:
         step = f" ({timeout.step})" if timeout.step else ""
         reason = f"no response in {timeout_seconds:g} s{step}"
-        return Failure(url, reason, timed_out=True, is_busy=timeout.step in _CONNECTED_STEPS)
+        return Failure(url, reason, timed_out=True, is_busy=timeout.is_connected)
     except Unreachable as error:
         return Failure(url, str(error))
     if answer.status == 503:

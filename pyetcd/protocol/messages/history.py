@@ -15,6 +15,9 @@ from pyetcd.protocol.messages.rpc import ResponseHeader
 
 # The maximum number of revisions in `RevertRequest.only`
 MAX_UNDONE_REVISIONS: Final = 50_000
+# The error for a request with neither `revision` nor `only`. Clients recognize the releases that
+# ignore `only` by it, so it must never change.
+NO_REVISION: Final = "etcdserver: a revision is missing"
 
 
 class MomentRequest(RareMessage):

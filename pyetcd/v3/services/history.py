@@ -10,6 +10,7 @@ from typing import Final
 from pyetcd.protocol.messages import Message
 from pyetcd.protocol.messages.history import (
     MAX_UNDONE_REVISIONS,
+    NO_REVISION,
     ChangesRequest,
     ChangesResponse,
     CompareRequest,
@@ -183,7 +184,7 @@ class HistoryService(WaitingService):
 def _command_for(request: RevertRequest) -> Revert | Undo:
     if not request.only:
         if request.revision < 1:
-            raise V3Error(INVALID_ARGUMENT, "etcdserver: a revision is missing")
+            raise V3Error(INVALID_ARGUMENT, NO_REVISION)
         return Revert(request.key, request.range_end, request.revision, request.without_lease)
     if request.revision or min(request.only) < 2 or len(request.only) > MAX_UNDONE_REVISIONS:
         expected = f"up to {MAX_UNDONE_REVISIONS} revisions above 1"

@@ -331,7 +331,7 @@ class Members:
         try:
             answer = await self.transport.ask(server_id, url, _INVITATION)
         except StepTimeout as error:
-            return None, error.step.endswith("handshake")
+            return None, error.is_connected
         except (PeerRejected, OSError):
             return None, False
         # The earliest releases report no index, so only the leader's view of their log counts.

@@ -22,6 +22,7 @@ from pyetcd.deployment.apply.tunnel import Routes
 from pyetcd.deployment.authority import SERVER, KeyPair
 from pyetcd.deployment.machines import Machine, parse_host
 from pyetcd.testing import Server
+from scripts.harness.processes import free_port
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 
@@ -143,6 +144,16 @@ def test_a_member_whose_name_only_ssh_knows_is_asked_through_its_machine(
         health = cluster.health(view)
     assert health is not None
     assert health.tolerance == 0
+
+
+@pytest.mark.slow
+def test_a_refusal_on_the_members_own_machine_ends_the_search_for_a_route() -> None:
+    url, other, pipe = f"http://127.0.0.1:{free_port()}", Mock(), subprocess.PIPE
+    with subprocess.Popen([sys.executable, "-IS", relay.__file__], stdin=pipe, stdout=pipe) as far:
+        home = Mock(machine=Machine("a", parse_host("127.0.0.1")), relay=lambda _: Relay(far))
+        with pytest.raises(ConnectionRefusedError):
+            Routes({url: home, "http://b.test:2379": other}).connect(url)
+    assert not other.relay.called
 
 
 def test_the_leader_reports_the_health_or_else_another_ready_member(

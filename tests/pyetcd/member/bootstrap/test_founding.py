@@ -18,7 +18,7 @@ from pyetcd.config import parse
 from pyetcd.member.bootstrap import BootstrapError, Hooks, Identity, Plan, Start, plan
 from pyetcd.member.bootstrap.founding import BACKUP_SECONDS, QUIET_SECONDS, Founding
 from pyetcd.member.bootstrap.remote import Finding, look
-from pyetcd.member.bootstrap.without_data import Dialer, Waiting
+from pyetcd.member.bootstrap.without_data import HAS_SERVED, Dialer, Waiting
 from pyetcd.server.cluster.membership import Membership, cluster_id
 from pyetcd.server.cluster.peer_pages import Answer
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
@@ -106,6 +106,14 @@ async def test_sign_of_data_on_any_member_restarts_the_quiet_period(side, attrib
         assert not pair.own.is_creating
     assert isinstance(await pair.run(QUIET_SECONDS), str)
     assert isinstance(await pair.run(0.25), Identity)
+
+
+def test_obstacle_that_allows_a_restore_is_the_sentence_that_earlier_releases_compare() -> None:
+    assert HAS_SERVED == (
+        "belongs to a cluster that has served before, so the members' disks may be missing;"
+        " mount them, run pyetcd apply --restore, or to create an empty cluster,"
+        " run pyetcd apply --start-over"
+    )
 
 
 @pytest.mark.parametrize("holder", ["own", "other"])

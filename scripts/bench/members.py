@@ -1,6 +1,7 @@
 """Starts members of pyetcd or etcd, and tells what they use."""
 
 import os
+import ssl
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,6 +15,8 @@ from pyetcd.testing.gateway import member_and_leader
 from pyetcd.version import IS_COMPILED
 from scripts.bench.client_libraries import Target
 from scripts.bench.load import Address
+from scripts.harness.credentials import Credentials
+from scripts.harness.init_cluster import InitCluster
 from scripts.harness.processes import (
     COMMAND,
     OTHER_SERVER,
@@ -101,6 +104,13 @@ def address(member: Member) -> Address:
     return url.hostname, url.port
 
 
+def http2_tls(cluster: InitCluster) -> ssl.SSLContext:
+    """Return a new context for root's gRPC calls, because the other requests use HTTP/1.1."""
+    tls = Credentials(cluster.admin.folder).tls
+    tls.set_alpn_protocols(["h2"])
+    return tls
+
+
 def cpu_seconds(cluster: Cluster) -> float:
     """Return the CPU time that all members have used."""
     texts = [_status(member, "stat") for member in cluster.members]
@@ -118,6 +128,11 @@ def memory_bytes(member: Member, field: str = "VmRSS") -> int:
     """Return the resident memory of a member; its peak with the field "VmHWM"."""
     [line] = [row for row in _status(member, "status").splitlines() if row.startswith(field)]
     return int(line.split()[1]) * 1024
+
+
+def peak_bytes(member: Member) -> int:
+    """Return the most memory that a member has used, without mapped files."""
+    return memory_bytes(member, "VmHWM") - memory_bytes(member, "RssFile")
 
 
 def disk_bytes(member: Member) -> int:

@@ -1,7 +1,8 @@
-"""Measures how much of their reported quota three members accept, for docs/reference/limits.md.
+"""Measures how much of their quota three members accept, and how they then restart.
 
-Each row fills a new cluster from `pyetcd init` until it raises NOSPACE. The members read their
-memory limit from imitated cgroup files, so compare their peak memory with that limit.
+Each row fills a new cluster from `pyetcd init` until it raises NOSPACE, frees a little space, and
+ends with the power cuts of `power_cut.py`. The kernel enforces the memory limit if this machine
+offers that. Otherwise, it is imitated, so compare the peak memory with it.
 """
 
 import argparse
@@ -11,15 +12,19 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import grpc
 
-from pyetcd.protocol.messages.rpc import PutRequest, RequestOp, TxnRequest
-from scripts.bench.members import memory_bytes
+from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
+from scripts.bench import power_cut
+from scripts.bench.http2 import framed
+from scripts.bench.members import http2_tls, peak_bytes
 from scripts.bench.options import parse, positive
+from scripts.bench.sizes import call
+from scripts.harness import memory_limit
 from scripts.harness.deployment import DeployedMember
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.processes import IMPORT_PATH, Member, wait_for
@@ -27,6 +32,7 @@ from scripts.harness.processes import IMPORT_PATH, Member, wait_for
 BACKUPS: Final = ("none", "working", "failing")
 # Small values are written in transactions of up to this size, which saves time.
 _BATCH_BYTES: Final = 100_000
+_KEY: Final = b"/keys/%014d"
 _PASSING_ERRORS: Final = ("too many requests", "timed out", "leader")
 
 
@@ -41,7 +47,9 @@ class Filled(NamedTuple):
 
 
 @contextmanager
-def small_cluster(directory: Path, mebibytes: int, backups: str) -> Iterator[InitCluster]:
+def small_cluster(
+    directory: Path, mebibytes: int, backups: str, *, is_enforced: bool = False
+) -> Iterator[InitCluster]:
     """Run three members with this memory limit, and with backups in one of the `BACKUPS` states."""
     limits = {"proc/self/cgroup": "0::/", "sys/fs/cgroup/memory.max": mebibytes << 20}
     for name, content in limits.items():
@@ -50,11 +58,15 @@ def small_cluster(directory: Path, mebibytes: int, backups: str) -> Iterator[Ini
     cluster = InitCluster(directory)
     command = [sys.executable, "-m", "scripts.harness.capped_member", str(directory)]
     for member in cluster.members:
-        member.command = cluster.hosts.enter(command)
-        member.environment["PYTHONPATH"] = IMPORT_PATH
+        if not is_enforced:
+            member.command = cluster.hosts.enter(command)
+            member.environment["PYTHONPATH"] = IMPORT_PATH
         if backups == "none":
             member.environment |= {"ETCD_BACKUP_DIR": "", "ETCD_IF_BACKUPS_EXIST": ""}
-    with cluster:
+    with ExitStack() as stack:
+        for member in cluster.members if is_enforced else ():
+            stack.enter_context(memory_limit.enforced(member, mebibytes))
+        stack.enter_context(cluster)
         if backups != "none":
             wait_for(lambda: _has_backups(cluster.members[0]), 60, "the first backups")
         if backups == "failing":
@@ -77,7 +89,7 @@ def fill(cluster: InitCluster, value_bytes: int, writers: int, batch: int = 100)
     def write(channel: grpc.Channel) -> None:
         send = channel.unary_unary("/etcdserverpb.KV/Txn")
         while True:
-            keys = [b"/keys/%014d" % next(numbers) for _ in range(batch)]
+            keys = [_KEY % next(numbers) for _ in range(batch)]
             puts = [RequestOp(request_put=PutRequest(key, os.urandom(value_bytes))) for key in keys]
             try:
                 send(TxnRequest(success=puts).encode(), timeout=60)
@@ -92,11 +104,17 @@ def fill(cluster: InitCluster, value_bytes: int, writers: int, batch: int = 100)
         ThreadPoolExecutor(writers) as threads,
     ):
         list(threads.map(write, [channel] * writers))
-    peaks = [
-        memory_bytes(member, "VmHWM") - memory_bytes(member, "RssFile")
-        for member in cluster.members
-    ]
-    return Filled(quota, _status(leader, "dbSizeInUse"), max(peaks))
+    return Filled(quota, _status(leader, "dbSizeInUse"), max(map(peak_bytes, cluster.members)))
+
+
+def cut_power(cluster: InitCluster, deleted_keys: int) -> str:
+    """Delete some keys so that a full cluster accepts writes again, and measure its restarts."""
+    leader, tls = cluster.leader(), http2_tls(cluster)
+    deletion = DeleteRangeRequest(_KEY % 0, _KEY % deleted_keys)
+    call(leader, "/etcdserverpb.KV/DeleteRange", [framed(deletion)], tls)
+    for alarm in leader.request("POST", "/v3/maintenance/alarm", body={}).json().get("alarms", ()):
+        leader.request("POST", "/v3/maintenance/alarm", body={"action": "DEACTIVATE", **alarm})
+    return power_cut.cells(*power_cut.measure(cluster, tls))
 
 
 def _has_backups(member: Member) -> bool:
@@ -110,25 +128,33 @@ def _status(member: Member, field: str) -> int:
 def main() -> None:
     """Print a row for each combination of the options."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--limits", type=positive, nargs="+", default=(128, 256), metavar="MIB")
+    parser.add_argument(
+        "--limits", type=positive, nargs="+", default=(128, 256, 512), metavar="MIB"
+    )
     parser.add_argument("--values", type=positive, nargs="+", default=(100, 1000, 300_000))
     parser.add_argument("--backups", choices=BACKUPS, nargs="+", default=BACKUPS)
     parser.add_argument("--writers", type=positive, default=4)
     parser.add_argument("--batch", type=positive, default=100, help="the most keys in a request")
+    parser.add_argument("--free", type=positive, default=3, help="the percentage to free again")
     options = parse(parser)
-    print("| limit | value | backups | quota | accepted | peak memory |")
-    print("|---:|---:|---|---:|---:|---:|")
+    if reason := memory_limit.why_not():
+        print(f"The limits are imitated, because enforcing them {reason}.\n")
+    columns = "limit", "value", "backups", "quota", "accepted", "peak memory", *power_cut.HEADINGS
+    print(f"| {' | '.join(columns)} |\n|{'---:|' * len(columns)}")
     for limit, value, backups in itertools.product(options.limits, options.values, options.backups):
         with (
             tempfile.TemporaryDirectory() as directory,
-            small_cluster(Path(directory), limit, backups) as cluster,
+            small_cluster(Path(directory), limit, backups, is_enforced=not reason) as cluster,
         ):
             quota, accepted, peak = fill(cluster, value, options.writers, options.batch)
-        print(
-            f"| {limit} MiB | {value} B | {backups} | {quota >> 20} MiB |"
-            f" {accepted >> 20} MiB ({accepted / quota:.0%}) | {peak >> 20} MiB |",
-            flush=True,
-        )
+            print(
+                f"| {limit} MiB | {value} B | {backups} | {quota >> 20} MiB |"
+                f" {accepted >> 20} MiB ({accepted / quota:.0%}) | {peak >> 20} MiB |",
+                end=" ",
+                flush=True,
+            )
+            deleted_keys = accepted // (value + 200) * options.free // 100 + 1
+            print(f"{cut_power(cluster, deleted_keys)} |", flush=True)
 
 
 if __name__ == "__main__":

@@ -22,10 +22,9 @@ from pyetcd.client import Client
 from scripts.bench import go_load
 from scripts.bench.aged import age
 from scripts.bench.fleet import count_lost, fleet
-from scripts.bench.members import memory_bytes
+from scripts.bench.members import http2_tls, memory_bytes
 from scripts.bench.options import etcd_program, parse, positive
 from scripts.harness import hosts
-from scripts.harness.credentials import Credentials
 from scripts.harness.init_cluster import EtcdInitCluster, InitCluster
 from scripts.harness.processes import COMMAND
 
@@ -96,10 +95,7 @@ def write_other_keys(cluster: InitCluster, hours: int) -> int:
     """Write keys that no service watches, and return the revision of the first such write."""
     with Client(cluster.endpoints, tls=cluster.admin.tls) as client:
         first_revision = client.put("status/", "")
-    # A context of its own, because the other requests use HTTP/1.1.
-    tls = Credentials(cluster.admin.folder).tls
-    tls.set_alpn_protocols(["h2"])
-    age(cluster, OTHER_KEYS, hours, tls)
+    age(cluster, OTHER_KEYS, hours, http2_tls(cluster))
     return first_revision
 
 

@@ -26,11 +26,18 @@ def why_not() -> str:
 def own_cgroup(member: Member) -> Iterator[Path]:
     """Yield a new cgroup, in which the member starts from now on. Stops the member afterwards."""
     cgroup = _parent() / f"pyetcd-{os.getpid()}-{member.name}"
+    cgroup.mkdir()
+    with running_in(cgroup, member):
+        yield cgroup
+
+
+@contextmanager
+def running_in(cgroup: Path, member: Member) -> Iterator[None]:
+    """Start the member in a cgroup from now on. Stops it and removes the cgroup afterwards."""
     join = 'echo $$ > "$0/cgroup.procs"; exec "$@"'
     member.command = ["sh", "-ec", join, str(cgroup), *member.command]
-    cgroup.mkdir()
     try:
-        yield cgroup
+        yield
     finally:
         member.close()
         cgroup.rmdir()

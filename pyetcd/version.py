@@ -9,10 +9,10 @@ from typing import Final
 
 from pyetcd.protocol import v2_errors
 
-VERSION: Final = "1.10.0"
+VERSION: Final = "1.11.0"
 
 # The release to which a cluster can roll back, and the latest command version that it understands
-PREVIOUS_RELEASE: Final = "1.9"
+PREVIOUS_RELEASE: Final = "1.10"
 PREVIOUS_COMMAND_VERSION: Final = 3
 
 # The value of "etcdserver" in the `/version` response.

@@ -23,6 +23,7 @@ RELEASES: Final = {
     "1.7.0": "ad28bd73",
     "1.8.0": "9f606511",
     "1.9.0": "32dfe6f2",
+    "1.10.0": "246b775a",
 }
 # The latest release, to which a cluster that runs these sources must be able to roll back
 PREVIOUS: Final = list(RELEASES)[-1]

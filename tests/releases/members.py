@@ -1,8 +1,8 @@
 """Records the data of members of a release, which later releases must open whole.
 
 `python -m tests.releases.members` runs the latest release in `RELEASES` as one member, as a cluster
-of three, and as a cluster that it has restored. It kills each, and writes
-`members/NAME.tar.xz` with
+of three, as a cluster that it has restored, and as a member just before its first snapshot. It
+kills each, and writes `members/NAME.tar.xz` with
 
     infraN.etcd      the data directories
     saved            a backup, which the release has saved before the last writes
@@ -10,6 +10,7 @@ of three, and as a cluster that it has restored. It kills each, and writes
     expected.json    all keys, leases, users and roles, as the release has shown them
 """
 
+import asyncio
 import base64
 import json
 import shutil
@@ -20,6 +21,7 @@ import tempfile
 from pathlib import Path
 from typing import Any, Final
 
+from pyetcd.client import AsyncClient
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from scripts.harness.processes import Cluster, Member
@@ -28,6 +30,9 @@ from scripts.harness.releases import PREVIOUS, RELEASES, extract, interpreter
 ARCHIVES: Final = Path(__file__).with_name("members")
 # How the name of a restored cluster's archive ends
 RESTORED: Final = "-restored-cluster"
+# How the name of an archive with the longest log ends, and how many entries the release allows
+LONG_LOG: Final = "-long-log"
+LONGEST_LOG_ENTRIES: Final = 100_000
 # Each member has an address of its own, because its log names it.
 ADDRESS: Final = "127.77.{size}.{number}"
 # So that the members have a snapshot, and a log after it.
@@ -145,7 +150,8 @@ def record(python: list[str], name: str, size: int) -> None:
     with tempfile.TemporaryDirectory() as temporary:
         directory, is_restored = Path(temporary), name.endswith(RESTORED)
         ctl = [*python, "-m", "pyetcd.ctl"]
-        cluster = Cluster(directory, size=size, flags=FLAGS, command=[*python, "-m", "pyetcd"])
+        flags = () if name.endswith(LONG_LOG) else FLAGS
+        cluster = Cluster(directory, size=size, flags=flags, command=[*python, "-m", "pyetcd"])
         place(cluster)
         if is_restored:
             (directory / "backups").mkdir()
@@ -156,6 +162,8 @@ def record(python: list[str], name: str, size: int) -> None:
             _write(writer, "early")
             if is_restored:
                 _restore(cluster, ctl)
+            if name.endswith(LONG_LOG):
+                asyncio.run(_lengthen_log(writer))
             save = ["--endpoint", writer.client_url, "snapshot", "save", "saved"]
             subprocess.run([*ctl, *save], cwd=directory, check=True)
             cluster.wait_agreed()
@@ -176,6 +184,13 @@ def record(python: list[str], name: str, size: int) -> None:
             for pattern in ("*.etcd", "saved", "backups", "expected.json"):
                 for path in sorted(directory.glob(pattern)):
                     packed.add(path, path.name)
+
+
+async def _lengthen_log(member: Member) -> None:
+    """Add small entries that change nothing, but leave room for the remaining writes."""
+    async with AsyncClient(member.client_url) as client:
+        while member.raft_index() < LONGEST_LOG_ENTRIES - 1000:
+            await asyncio.gather(*(client.delete("missing") for _ in range(500)))
 
 
 def _restore(cluster: Cluster, ctl: list[str]) -> None:
@@ -199,7 +214,7 @@ def main() -> None:
     sources = extract(RELEASES[PREVIOUS])
     if sources is None:
         sys.exit(f"git does not have release {PREVIOUS}; run git fetch --unshallow")
-    for suffix, size in (("", 1), ("-cluster", 3), (RESTORED, 3)):
+    for suffix, size in (("", 1), ("-cluster", 3), (RESTORED, 3), (LONG_LOG, 1)):
         record(interpreter(sources), PREVIOUS + suffix, size)
 
 

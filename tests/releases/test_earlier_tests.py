@@ -18,16 +18,7 @@ ALLOWED = re.compile(
     "|".join([*MODULES, r"pyetcd\.(client\.(errors|v3)|ctl\.main|(protocol|testing)\..*)"])
 )
 # By release, the tests that a deliberate change in the next one has outdated
-CHANGED = {
-    "1.9.0": (
-        # These enumerate the current methods, and cannot know what a new one takes.
-        "pyetcd/client/v3/test_blocking.py::test_method_forwards_every_argument[run_every]",
-        "pyetcd/client/v3/test_blocking.py"
-        "::test_method_has_the_same_parameters_and_a_docstring_of_its_own[run_every]",
-        # It replaces an internal function, which has been renamed.
-        "raft/server/test_requests.py::test_start_waits_for_the_last_write_of_a_killed_process",
-    ),
-}
+CHANGED: dict[str, tuple[str, ...]] = {}
 
 
 def is_public(test: Path) -> bool:

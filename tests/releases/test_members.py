@@ -12,9 +12,17 @@ from pyetcd.backup.creating import Target
 from pyetcd.backup.reading import read
 from pyetcd.ctl.main import run
 from pyetcd.server.branches.revision_floor import JUMPED
-from scripts.harness.processes import OTHER_SERVER, Cluster, Member
+from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
 from tests.pyetcd.backup.restoring import restore
-from tests.releases.members import ARCHIVES, RESTORED, check_ends, contents, place
+from tests.releases.members import (
+    ARCHIVES,
+    LONG_LOG,
+    LONGEST_LOG_ENTRIES,
+    RESTORED,
+    check_ends,
+    contents,
+    place,
+)
 from tests.releases.selection import case
 
 MEMBERS = sorted(path.name.removesuffix(".tar.xz") for path in ARCHIVES.glob("*.tar.xz"))
@@ -88,6 +96,20 @@ def test_killed_members_start_with_all_their_data(name: str, tmp_path: Path) -> 
             member.kill()
         cluster.start()
         assert cluster.members[-1].value("after") == "1"
+
+
+@only_pyetcd
+@pytest.mark.slow
+@pytest.mark.parametrize("name", [name for name in MEMBERS if name.endswith(LONG_LOG)])
+def test_long_log_is_replayed_only_once(name: str, tmp_path: Path) -> None:
+    unpack(name, tmp_path)
+    cluster = Cluster(tmp_path, size=1)
+    place(cluster)
+    (member,) = cluster.members
+    assert not [*member.data_dir.glob("member/snap/*.snap")]
+    with cluster:
+        assert member.raft_index() > LONGEST_LOG_ENTRIES - 1000
+        wait_for(lambda: "saved the snapshot" in member.log, 60, "a snapshot")
 
 
 @only_pyetcd

@@ -208,3 +208,16 @@ async def test_data_of_an_earlier_release_opens_without_loss(tmp_path: Path) -> 
     url = f"http://127.0.0.1:{free_port()}"
     async with Server(1, applications.Counter(), tmp_path / "server1", url) as server:
         assert await server.propose(b"1") == 3243
+
+
+@pytest.mark.slow
+@pytest.mark.every_build
+@pytest.mark.asyncio
+async def test_data_with_a_recorded_initial_state_opens_without_loss(tmp_path, caplog) -> None:
+    """Commit 246b775a, given this digest, has added 1 to 80, and 1 twice after a snapshot."""
+    shutil.unpack_archive(ROOT / "tests" / "releases" / "raft-server-246b775a.tar.xz", tmp_path)
+    url, counter = f"http://127.0.0.1:{free_port()}", applications.Counter()
+    directory = tmp_path / "server1"
+    async with Server(1, counter, directory, url, digest=lambda each: str(each.total)) as server:
+        assert await server.propose(b"1") == 3243
+    assert "ERROR" not in caplog.text

@@ -247,10 +247,11 @@ def test_states_are_compared_alongside_an_earlier_release(
 
     servers[wrong].ask('set [["ann", 100], ["bob", 901]]')
     servers[0].ask("compare")
+    # Wait first, because release 1.2 spins forever if it stops during a read barrier.
+    wait_for(lambda: "differs from the majority's" in servers[wrong].log, 60, "the server to stop")
     assert [peer.ask("status") == "ended" for peer in servers] == [
         number == wrong for number in range(3)
     ]
-    assert "differs from the majority's" in servers[wrong].log
 
 
 COUNTING = """

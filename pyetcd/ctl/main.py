@@ -143,7 +143,7 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
     *("--endpoints", "--endpoint", "--peers", "-C"),
     multiple=True,
     # An empty value becomes "," to distinguish it from a missing flag.
-    callback=lambda _ctx, _param, given: ",".join(given) or "," * bool(given),
+    callback=lambda _ctx, _param, given: ",".join(given) or ("," if given else ""),
     help="comma-separated client URLs (default: those of the pyetcd init folder in PYETCDCTL_DIR,"
     " the current directory or /etc/pyetcd/client; otherwise 127.0.0.1:2379)",
 )

@@ -99,7 +99,7 @@ def _describe_writes(contents: "Contents") -> str:
         if writes.since:
             details.append(f"since {show_moment(writes.since)}")
         if writes.keys:
-            more = ["..."] * (writes.keys > len(writes.examples))
+            more = ["..."] if writes.keys > len(writes.examples) else []
             names = " ".join([*map(key_text, writes.examples), *more])
             details.append(f"to {counted(writes.keys)}: {names}")
         parts.append(f"{len(revisions)} ({', '.join(details)})")

@@ -195,7 +195,8 @@ def restore(
         flags = [*found.flags, "--same-as", str(outcome), "--initial-cluster", initial_cluster]
         flags += ["--initial-cluster-token", initial_cluster_token]
         flags += ["--bump-revision", bump_revision] if bump_revision else []
-        flags += ["--mark-compacted"] * mark_compacted + ["--skip-hash-check"] * skip_hash_check
+        flags += ["--mark-compacted"] if mark_compacted else []
+        flags += ["--skip-hash-check"] if skip_hash_check else []
         click.echo(advise_others(found.sources, flags, targets[0], urls_map), err=True)
     if name and data_dir:
         _link_former_place(targets[0])

@@ -256,7 +256,7 @@ def _after_create(cluster: ClusterFolder, backups: str, by_hand: bool) -> Iterat
     yield from _fault_tolerance(cluster)
     if backups.lower().startswith("s3:"):
         yield "Unless the machines have IAM roles, add the AWS_ variables for the bucket to"
-        yield f"{ADMIN}/{SECRET_SETTINGS}." + " Then run `pyetcd init renew`." * by_hand
+        yield f"{ADMIN}/{SECRET_SETTINGS}." + (" Then run `pyetcd init renew`." if by_hand else "")
     elif by_hand or not cluster.is_local:
         yield f"Members save backups to {backups}, which should be on a separate disk."
     elif is_elsewhere(backups) and not os.path.isdir(backups):
@@ -364,7 +364,7 @@ def _revoke(cluster: ClusterFolder, name: str) -> Iterator[str]:
     holder, earlier = cluster.name_of(folder), cluster.credentials.revoked()
     ending = ", but there may be others." if cluster.credentials.ledger.committed.problem else "."
     if count := len({record.serial for record in cluster.revoke(folder) if record not in earlier}):
-        yield f"Revoked {count} certificate{'s' * (count != 1)} of {holder}{ending}"
+        yield f"Revoked {count} certificate{'' if count == 1 else 's'} of {holder}{ending}"
     else:
         yield f"All certificates of {holder} are already revoked in the folder{ending}"
     step = f"\nTo put that into effect, run `{_apply(cluster)}`, or install the members' folders."

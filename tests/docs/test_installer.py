@@ -309,7 +309,7 @@ def test_script_and_apply_agree_on_the_release_and_the_files(
                 wheel.writestr(name, "")
             (source / f"{name}.whl").symlink_to(installer.home / name)
     choose_program(installer.folder, source)
-    desired = installer.configure("ETCD_BACKUP_DIR=s3://bucket/prefix" * (kind == "wheels"))
+    desired = installer.configure("ETCD_BACKUP_DIR=s3://bucket/prefix" if kind == "wheels" else "")
     installer.install(f"--no-start '{source}'")
     installed = remote.status("")
     assert installed.text("release") == desired.release

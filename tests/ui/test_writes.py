@@ -166,7 +166,7 @@ def test_rename_skips_exactly_the_keys_whose_old_or_new_name_has_changed(etcd, s
     for number, (side, _, writes) in enumerate(cases):
         before = etcd.client.get(key := f"{side}{number}")
         write_all(etcd.client, key, *writes)
-        unchanged += [number] * (etcd.client.get(key) == before)
+        unchanged += [number] if etcd.client.get(key) == before else []
     expected = contents(etcd)
     for number in unchanged:
         expected[f"to{number}"] = expected.pop(f"from{number}")
@@ -182,7 +182,7 @@ def test_conflict_counts_as_an_own_earlier_attempt_only_if_it_made_all_the_chang
     for value, is_deleted, is_together in product(("mine", "other"), (True, False), (True, False)):
         etcd.client.delete_prefix("")
         revision = etcd.client.put("old", "")
-        writes = [Put("a", "mine"), Put("b", value), *[Delete("old")] * is_deleted]
+        writes = [Put("a", "mine"), Put("b", value), *([Delete("old")] if is_deleted else [])]
         for part in [writes] if is_together else [writes[:1], writes[1:]]:
             etcd.client.txn([], part)
         count = script(

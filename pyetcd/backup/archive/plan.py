@@ -69,7 +69,8 @@ def _follow(
         for file in later
         if following == math.inf or (file.last.index <= following and file.folder in folders)
     ]
-    last = max([recorded_end(history, reach.index), *expected, shipped * (following == math.inf)])
+    shipped_end = shipped if following == math.inf else 0
+    last = max([recorded_end(history, reach.index), *expected, shipped_end])
     if last == reach.index:
         return Plan(backup, used, reach, None)
     last = min([last, *(file.first_index - 1 for file in later[:1])])

@@ -75,7 +75,7 @@ class DataFiles:
             preferred += _SNAPSHOT_QUOTAS * sizes.quota + _FIXED_BYTES
             size = sum(Directory(storage.snapshot_path).files().values())
             used, reusable = used + size, reusable + (size if storage.max_snapshots else 0)
-        required = max(upcoming + sizes.log * self._has_log - reusable, 0)
+        required = max(upcoming + (sizes.log if self._has_log else 0) - reusable, 0)
         preferred = max(preferred - reusable, required)
         return Reserve(required, preferred, used, storage.segment_bytes, upcoming)
 

@@ -38,7 +38,9 @@ class Shortage:
     @property
     def advice(self) -> str:
         """A suffix for a message about a lack of space."""
-        return self.has_other_branches * (
+        if not self.has_other_branches:
+            return ""
+        return (
             "; the backups of other branches take space too, so run"
             f" `pyetcdctl snapshot prune {self._location}` to delete the replaced ones"
         )

@@ -32,7 +32,9 @@ def require_empty(location: Location) -> None:
     entries = [f"{folder}/" for folder in _folders(location)]
     entries += sorted(file for file in location.files() if UNFINISHED not in file)
     if entries:
-        shown = ", ".join(entries[:_SHOWN_ENTRIES]) + ", ..." * (len(entries) > _SHOWN_ENTRIES)
+        shown = ", ".join(entries[:_SHOWN_ENTRIES])
+        if len(entries) > _SHOWN_ENTRIES:
+            shown += ", ..."
         raise BackupError(
             f"{location} has no backups, but it is not empty ({shown}); correct the path, or omit"
             " it if its backups are lost"

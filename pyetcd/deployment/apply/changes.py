@@ -43,18 +43,20 @@ def describe(desired: Desired, installed: Installed) -> tuple[str, ...]:
         changes.append(f"change {', '.join(names)}")
     endpoints, lists = "pyetcdctl.endpoints", {CRL, PEER_CRL}
     bundles, pem_files = {"ca.pem", "peer-ca.pem"}, {name for name in credentials if ".pem" in name}
-    updates = [
-        *["the member list"] * (MEMBER_LIST in variables or endpoints in credentials),
-        *["the systemd unit"] * _has_new_unit(desired, installed),
-        *["the trusted CAs"] * bool(pem_files & bundles),
-        *["the certificates"] * bool(pem_files - bundles - lists),
-        *["the revocation lists"] * (not lists.isdisjoint(credentials)),
-        *(name for name in credentials if name not in (*pem_files, endpoints)),
-    ]
-    changes += [f"update {', '.join(updates)}"] * bool(updates)
+    parts = {
+        "the member list": MEMBER_LIST in variables or endpoints in credentials,
+        "the systemd unit": _has_new_unit(desired, installed),
+        "the trusted CAs": bool(pem_files & bundles),
+        "the certificates": bool(pem_files - bundles - lists),
+        "the revocation lists": not lists.isdisjoint(credentials),
+    }
+    updates = [part for part, has_changed in parts.items() if has_changed]
+    updates += [name for name in credentials if name not in (*pem_files, endpoints)]
+    if updates:
+        changes.append(f"update {', '.join(updates)}")
     own_files = {SETTINGS_PATH, *(path for paths in CREDENTIALS.values() for path in paths)}
     if foreign := sorted(own_files.intersection(installed.text("foreign-files").splitlines())):
-        more = f" and {len(foreign) - 1} more files" * (len(foreign) > 1)
+        more = f" and {len(foreign) - 1} more files" if len(foreign) > 1 else ""
         changes.append(f"correct the owner of {foreign[0]}{more}")
     changes += map(directories.describe_repair, directories.find_repairs(desired, installed))
     return tuple(changes)

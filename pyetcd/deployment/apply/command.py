@@ -187,7 +187,7 @@ def _backup(flags: argparse.Namespace) -> Backup:
             bump = parse_bump(flags.bump_revision)
         except ValueError as error:
             raise InitError(f"invalid --bump-revision {flags.bump_revision!r}: {error}") from None
-        passed += ["--mark-compacted"] * bool(bump.step)
+        passed += ["--mark-compacted"] if bump.step else []
         passed.append(
             MOVE
             if bump == DEFAULT_BUMP and flags.bump_revision

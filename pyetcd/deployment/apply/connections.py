@@ -200,8 +200,8 @@ class Connections:
     def require_all(self, consequence: str) -> None:
         """Raise InitError unless all listed machines can be reached and changed."""
         missing = [machine for machine in self._folder.machines if machine in self.unreachable]
-        problems = [f"reach {names_of(missing)}"] * bool(missing)
-        problems += [f"change {names_of(self.faulty)}"] * bool(self.faulty)
+        problems = [f"reach {names_of(missing)}"] if missing else []
+        problems += [f"change {names_of(self.faulty)}"] if self.faulty else []
         if problems:
             advice = "Correct the error shown above" if self.faulty else "Check that ssh works"
             raise InitError(
@@ -324,7 +324,7 @@ def _require_unused(machine: Machine, installed: Installed) -> None:
             f" {machine.name} another machine, or remove that member first"
         )
     signs = [path for path in (SETTINGS_PATH, UNIT_PATH) if path in installed.digests]
-    signs += ["a running service"] * installed.service.is_running
+    signs += ["a running service"] if installed.service.is_running else []
     if signs:
         raise InitError(
             f"{machine.host} has another installation of pyetcd ({', '.join(signs)}); give"

@@ -109,7 +109,7 @@ def read_desired(folder: ClusterFolder) -> list[Desired]:
         contents = {name: draft.read(own / name) or b"" for name in _MEMBER_FILES}
         has_s3 = release and is_s3(settings.value(variables, settings.BACKUP_DIR))
         result.append(
-            Desired(machine, contents, program, variables, release + "-s3" * bool(has_s3))
+            Desired(machine, contents, program, variables, release + ("-s3" if has_s3 else ""))
         )
     return result
 

@@ -45,7 +45,7 @@ class Directory(NamedTuple):
 def paths_of(variables: Variables) -> tuple[str, str, str]:
     """Return the directories of the data, the WAL and the backups, or "" where there is none."""
     backups = backup_location_of(variables)
-    return data_dir_of(variables), wal_dir_of(variables), backups * backups.startswith("/")
+    return data_dir_of(variables), wal_dir_of(variables), backups if backups.startswith("/") else ""
 
 
 def find_repairs(desired: Desired, installed: Installed) -> list[Directory]:
@@ -102,7 +102,7 @@ def record_mounts(desired: Desired, installed: Installed) -> str:
         mount = recorded.get(directory.path, "")
         if not _lacks(directory, mount) and not directory.is_missing:
             mount = directory.mount
-        lines += [f"{directory.path}\t{mount}"] * bool(mount)
+        lines += [f"{directory.path}\t{mount}"] if mount else []
     return "\n".join(lines)
 
 

@@ -82,7 +82,9 @@ def _single_command(
     if step.has_snapshots and len(held) < len(running):
         choices += ["snapshot"] * 3
     # Always allow `campaign` while there is no leader; otherwise the run could stall.
-    choices = [choice for choice in choices if choice not in omitted] + ["campaign"] * (not leaders)
+    choices = [choice for choice in choices if choice not in omitted]
+    if not leaders:
+        choices.append("campaign")
     match rng.choice(choices):
         case "deliver" | "drop" as name:
             envelope = rng.choice(cluster.in_flight)

@@ -138,7 +138,7 @@ def test_takeover_continues_after_a_failure_at_any_step(
     outcomes = set()
     for step in count():
         root = tmp_path / str(step)
-        config = etcd_member(root, *[f"--wal-dir={root}/wal"] * has_wal_dir)
+        config = etcd_member(root, *([f"--wal-dir={root}/wal"] if has_wal_dir else []))
         before = digests(root)
         if not interrupt(config, step, error):
             break

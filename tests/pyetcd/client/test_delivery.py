@@ -203,7 +203,7 @@ async def test_read_is_repeated_at_the_same_endpoint_only_if_it_was_declined(mon
 @pytest.mark.parametrize("path", ["", "/gateway"])
 @virtual
 async def test_write_without_a_connection_has_failed(monkeypatch, kind, path):
-    for error in [*errors(), *[UnicodeError("label too long")] * bool(path)]:
+    for error in [*errors(), *([UnicodeError("label too long")] if path else [])]:
         async with (cluster := Cluster(monkeypatch)).connect(kind, URL + path) as gateway:
             cluster.connect_error = error
             assert await cluster.put(gateway) == ("failed", 0), error

@@ -263,7 +263,7 @@ def test_number_that_a_message_cannot_carry_is_not_sent_as_another(network, numb
         for made in (
             *(call.lease_revoke(number), call.put("k", "", lease=number)),
             *(call.compact(number), call.member_remove(number)),
-            *[call.revert("k", number), call.lease_grant(number)] * (number is not True),
+            *([call.revert("k", number), call.lease_grant(number)] if number is not True else []),
         ):
             with pytest.raises((Refused, TypeError, ValueError)):
                 network.send(client, made)
@@ -367,7 +367,7 @@ def test_write_that_follows_another_request_is_sent_once(network):
 def test_prefix_selects_exactly_the_keys_that_start_with_it(network, connect):
     keys = [bytes(key) for size in (1, 2, 3) for key in product(b"\0/0\xfe\xff", repeat=size)]
     with connect(URL) as client:
-        for prefix in [b""] * (connect is Client) + [key for key in keys if len(key) < 3]:
+        for prefix in ([b""] if connect is Client else []) + [key for key in keys if len(key) < 3]:
             request = network.send(client, call.delete_prefix(prefix)).message
             first, end = request.key, request.range_end
             selected = [key for key in keys if b"" < first <= key and (key < end or end == b"\0")]

@@ -29,7 +29,9 @@ def test_server_is_verified_unless_the_user_opts_out(authority, skips):
         settings = ConnectionSettings(**flags, insecure_skip_tls_verify=skips)
         assert settings.default_scheme == ("https" if flags else "http")
         # With a context, `Endpoints` refuses to send a password to a plain URL.
-        affected = {secure, bare, *[plain] * bool(user)} if flags else {*[secure] * skips}
+        affected = (
+            {secure, bare, *([plain] if user else [])} if flags else ({secure} if skips else set())
+        )
         context = settings.find_tls(urls, user)
         assert (context is None) == affected.isdisjoint(urls), (flags, urls, user)
         if context is not None:

@@ -94,7 +94,7 @@ def test_unsuitable_options_cause_one_warning(uwsgi, options, problem):
     if problem == "between requests" and "python threads support enabled" in lines:
         problem = ""  # That is the default since uWSGI 2.0.27.
     warnings = [line for line in lines if "set the options enable-threads and lazy-apps" in line]
-    assert [problem in warning for warning in warnings] == [True] * bool(problem)
+    assert [problem in warning for warning in warnings] == ([True] if problem else [])
 
 
 def test_with_the_recommended_options_idle_and_replaced_workers_get_changes(uwsgi, etcd, tmp_path):

@@ -30,13 +30,15 @@ PEER = ["--peer-cert-file=c", "--peer-key-file=k", "--peer-ca-file=a"]
 
 
 def flags_for(fields: set[str], port: str) -> list[str]:
-    prefix = "peer-" * (port == "peer")
+    prefix = "peer-" if port == "peer" else ""
     return [FIELDS[field][0].format(prefix=prefix, port=port) for field in sorted(fields)]
 
 
 def expected_files(fields: set[str], port: str, *, has_tls: bool) -> TlsFiles | None:
     """Return the settings of a port, or None if the flags must be rejected."""
-    files = TlsFiles(prefix="peer-" * (port == "peer"), **{key: FIELDS[key][1] for key in fields})
+    files = TlsFiles(
+        prefix="peer-" if port == "peer" else "", **{key: FIELDS[key][1] for key in fields}
+    )
     own = fields & {"cert_file", "key_file"}
     if own and port == "client" and not has_tls:
         return TlsFiles()

@@ -54,12 +54,12 @@ def test_only_a_first_move_to_the_latest_state_needs_proof(monkeypatch, tmp_path
         if found.data:
             flags = {"skip_hash_check": goal.skip_hash_check, "keeps_history": goal.keeps_history}
             read.assert_called_with(*found.sources, **flags, trimmer=None, progress=ANY)
-        return f"{found.sources[0]}{'!' * found.is_complete}"
+        return f"{found.sources[0]}{'!' if found.is_complete else ''}"
 
     monkeypatch.chdir(tmp_path)
     Path("file").touch()
     for name in ("empty", "parent", "backups", "data1", "data2", "data-and-backups"):
-        Path(name, "member" * ("data" in name)).mkdir(parents=True)
+        Path(name, "member" if "data" in name else "").mkdir(parents=True)
     read = MagicMock(return_value=(MagicMock(), 1))
     for name, stand_in in {
         "digest_of": str,

@@ -436,7 +436,10 @@ async def test_role_gains_and_loses_exactly_the_given_access(etcd, capsys) -> No
             role = await client.auth.role("r")
             for access, paths in (("read", role.read), ("write", role.write)):
                 is_changed = len(flags) == 1 and access in flags[0]
-                assert [*paths] == [path] * (is_changed == (verb == "grant")), (verb, flags)
+                assert [*paths] == ([path] if is_changed == (verb == "grant") else []), (
+                    verb,
+                    flags,
+                )
             await ctl("role", "remove", "r")
             assert "r" not in await client.auth.roles()
 

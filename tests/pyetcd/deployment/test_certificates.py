@@ -101,7 +101,7 @@ def test_intermediate_ca_issues_certificates_with_their_chain(has_root: bool) ->
     for name in ("ca", "peer-ca"):
         root = company.authority(f"{name}-root")
         # Files without a final newline, as `cat` joins them
-        bundle = company.authority(name, f"{name}-root").rstrip() + root * has_root
+        bundle = company.authority(name, f"{name}-root").rstrip() + (root if has_root else "")
         company.install(name, ADMIN / name, bundle)
     init("renew")
     originals = contents(ADMIN)

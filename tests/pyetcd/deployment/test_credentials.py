@@ -190,7 +190,7 @@ def test_supplied_certificate_needs_the_ca_the_purposes_and_the_host_of_its_port
         return ClusterFolder(CLUSTER)
 
     wrong = [(other, usages, hosts), *((own, {SERVER, CLIENT} - {use}, hosts) for use in usages)]
-    for ca, *limits in wrong + [(own, usages, ["elsewhere"])] * (SERVER in usages):
+    for ca, *limits in wrong + ([(own, usages, ["elsewhere"])] if SERVER in usages else []):
         with pytest.raises(InitError, match=f"cannot use {path}"):
             supply(ca.issue("own", *limits)).generate()
     (folder := supply(own.issue("own", usages, hosts))).renew()

@@ -233,7 +233,9 @@ def test_what_a_merge_by_an_earlier_release_has_dropped_is_recovered_in_order(
     monkeypatch.setattr("pyetcd.deployment.git.versions", versions)
     for revoking, issuing in product(range(4), repeat=2):
         for commit in range(4):
-            records = [new] * (commit == issuing) + [revoked] * (commit == revoking)
+            records = ([new] if commit == issuing else []) + (
+                [revoked] if commit == revoking else []
+            )
             states[commit] = json.dumps(asdict(State(identity, certificates=records))).encode()
         follows = issuing == revoking or issuing // 2 > revoking // 2
         with (copy := Copy(tmp_path)).command() as ledger:

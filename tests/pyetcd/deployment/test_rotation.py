@@ -95,7 +95,7 @@ def test_rotation_of_installed_members_is_finished_only_by_apply() -> None:
 def test_adjacent_stages_work_together_and_the_last_locks_out_the_first(is_company: bool) -> None:
     create()
     identity = (NODE1 / "member").read_text()
-    for name in ("ca", "peer-ca") * is_company:
+    for name in ("ca", "peer-ca") if is_company else ():
         root = company.authority(f"{name}-root")
         company.install(
             name, ADMIN / f"next-{name}", company.authority(name, f"{name}-root") + root
@@ -180,7 +180,8 @@ def test_companys_ca_is_not_replaced_unasked_and_can_be_kept() -> None:
 @pytest.mark.parametrize("has_root", [False, True])
 def test_shared_root_that_keeps_old_certificates_valid_is_pointed_out(has_root: bool) -> None:
     create()
-    root = company.authority("root") * has_root
+    certificate = company.authority("root")
+    root = certificate if has_root else ""
     for name in ("ca", "next-ca"):
         company.install(name, ADMIN / name, company.authority(name, "root") + root)
     init("renew")

@@ -198,7 +198,7 @@ def test_origin_must_match_in_scheme_host_and_port(tls, has_auth):
         for scheme, name, port in product(["http", "https"], names, [1, 11])
     ]
     for name, origin, method in product([None, *names], [None, *pages], ["GET", "POST"]):
-        headers = [f"Host: {name}:1"] * bool(name) + [f"Origin: {origin}"] * bool(origin)
+        headers = ([f"Host: {name}:1"] if name else []) + ([f"Origin: {origin}"] if origin else [])
         sent = request(method, "/v3/kv/range", headers=headers, version="1.0")
         response = Wire(handler, tls=tls).send(sent).response()
         is_trusted, is_known = origin in (*members, listed), tls or name in (None, *known)

@@ -167,10 +167,16 @@ def test_certificate_identifies_nobody_if_any_header_reveals_a_proxy(version: in
                 fields = b"\x82\x87\x84" + field(name, value)  # Any client can claim https.
                 server.receive(head(2 * number + 1, fields))
             request, is_own = server.requests.pop(), extra is tls and name not in marks
-            assert (request.common_name, request.has_certificate) == ("root" * is_own, is_own)
+            assert (request.common_name, request.has_certificate) == (
+                "root" if is_own else "",
+                is_own,
+            )
             if version == 2:  # A gRPC call has only a stream.
                 call = Http2Stream(server.streams, f.number(99), {name: value})
-                assert (call.common_name, call.has_certificate) == ("root" * is_own, is_own)
+                assert (call.common_name, call.has_certificate) == (
+                    "root" if is_own else "",
+                    is_own,
+                )
             assert request.is_secure == bool(extra)
             request.respond(200)
 

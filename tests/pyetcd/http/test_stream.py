@@ -92,8 +92,8 @@ def test_chunked_response_is_the_same_whether_sent_whole_or_streamed(
         framing,
         body,
     )
-    names = ["X-A", "Date"] + ["Transfer-Encoding"] * (version == "1.1")
-    names += ["Connection"] * (framing == "close" or bool(headers))
+    names = ["X-A", "Date"] + (["Transfer-Encoding"] if version == "1.1" else [])
+    names += ["Connection"] if framing == "close" or bool(headers) else []
     assert [name for name, _ in response.headers] == names
     assert wire.lost == ("Connection" in names)
 

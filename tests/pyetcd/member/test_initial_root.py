@@ -288,7 +288,7 @@ def auth_after(*commands: Command) -> tuple[V2Auth, V3Auth]:
 
 
 def with_passwords(v2_hash: str, v3_hash: str) -> tuple[Command, ...]:
-    v2 = [v2_commands.UpdateUser("root", v2_hash, (), ())] * (v2_hash != LOCKED)
+    v2 = [v2_commands.UpdateUser("root", v2_hash, (), ())] if v2_hash != LOCKED else []
     return *locking_commands(), v3_commands.ChangePassword("root", v3_hash), *v2
 
 

@@ -40,7 +40,7 @@ class Site:
         install(self.crl, crl())
 
     def tls_flags(self, side: str) -> list[str]:
-        prefix, ca = "peer-" * (side == "peer"), self.cas[side]
+        prefix, ca = "peer-" if side == "peer" else "", self.cas[side]
         files = zip(("cert", "key", "trusted-ca"), (*ca.issue(f"own-{side}"), ca.path), strict=True)
         flags = [f"--{prefix}{name}-file={path}" for name, path in files]
         return [*flags, f"--{side}-crl-file={self.crl}"]
@@ -186,7 +186,7 @@ async def test_only_a_server_from_the_members_ca_receives_anything(tmp_path, kin
 async def test_initial_member_tells_its_peers_of_a_root_password(tmp_path, kind, has_password):
     site = Site(tmp_path)
     install(path := tmp_path / "password", b"secret")
-    async with site.run(kind, *[f"--initial-root-password-file={path}"] * has_password):
+    async with site.run(kind, *([f"--initial-root-password-file={path}"] if has_password else [])):
         answer = await http_get(f"{site.urls['peer']}/members", lambda: site.context("peer"))
     assert answer.has_root_password == has_password
 

@@ -79,7 +79,7 @@ def test_report_shows_the_certificate_problems_of_either_port(faulty):
     def port(name: str) -> Mock:
         is_faulty = name == faulty
         expiry = Mock(at=datetime.fromtimestamp(100 if is_faulty else 200, UTC))
-        crl = Mock(checksum=name, serials=[7], problem="outdated" * is_faulty)
+        crl = Mock(checksum=name, serials=[7], problem="outdated" if is_faulty else "")
         return Mock(
             port=name, expiries={name: expiry}, is_reload_failing=is_faulty, revocations=crl
         )
@@ -114,7 +114,10 @@ def test_report_shows_every_obstacle_to_writes_and_the_alarms_of_all_members():
     ):
         server.reasons = lambda asked, held=(own, shared): [each for each in asked if each in held]
         report, is_behind = reporter.report(), shared == serving.BEHIND
-        assert (report.problem, report.is_far_behind) == (own or shared * is_behind, is_behind)
+        assert (report.problem, report.is_far_behind) == (
+            own or (shared if is_behind else ""),
+            is_behind,
+        )
         assert report.writes == (STOPPED if shared in stops else WORKING)
         assert report.leader == (0 if shared == serving.NO_LEADER else 1)
         assert report.alarms == ["CORRUPT", "NOSPACE"]

@@ -117,7 +117,7 @@ def leader_with(states: dict[int, str]) -> SimpleNamespace:
         is_connected=lambda id: states[id] != "down",
         relay_to=lambda id: 9 * (states[id] == "relayed to"),
         relay_from=lambda id: 9 * (states[id] == "relayed from"),
-        relayed_links=[(2, 3)] * (states[1] == "relaying"),
+        relayed_links=[(2, 3)] if states[1] == "relaying" else [],
     )
     members = {id: Member(id, "m", (), is_learner=states[id] == "learner") for id in states}
     return SimpleNamespace(
@@ -126,7 +126,7 @@ def leader_with(states: dict[int, str]) -> SimpleNamespace:
         node=SimpleNamespace(core=core),
         transport=transport,
         cluster=Membership(1, members),
-        reasons=lambda _: ["no progress"] * (states[1] == "stuck"),
+        reasons=lambda _: ["no progress"] if states[1] == "stuck" else [],
     )
 
 

@@ -230,9 +230,9 @@ async def test_store_receives_only_reads_of_a_token_and_plain_changes_of_a_regis
             store.keys, upstream.requests = {TOKEN: "", size: "3"}, []
             await ask(port, method, f"/{path}{query}", {"value": VALUE})
             is_allowed = path == member or (method == "GET" and path in (TOKEN, size))
-            expected = [passed, f"/base{REGISTRY}/{path}{query * (method == 'GET')}"]
+            expected = [passed, f"/base{REGISTRY}/{path}{query if method == 'GET' else ''}"]
             last = [seen.decode().split()[:2] for seen in upstream.requests[-1:]]
-            assert last == [expected] * is_allowed
+            assert last == ([expected] if is_allowed else [])
         for store.keys in ({TOKEN: ""}, {size: "3"}):  # A write would revive an expired token.
             assert (await ask(port, "PUT", f"/{member}", {"value": VALUE}))[0] == 404
 

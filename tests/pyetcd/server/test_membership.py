@@ -334,7 +334,7 @@ def test_each_change_of_each_small_cluster_matches_a_model_and_survives_encoding
         before = Membership(7, removed={id for id in (1, 2) if states[id - 1] == "removed"})
         for id, state in enumerate(states, 1):
             if state in kinds[2:]:
-                name, is_learner = "m" * ("unstarted" not in state), "learner" in state
+                name, is_learner = "m" if "unstarted" not in state else "", "learner" in state
                 before.members[id] = Member(id, name, (f"a{id}", f"b{id}"), (*name,), 0, is_learner)
         assert members_from_peer_json(before.peer_members_json()) == before.in_order()
         after, expected = Membership.decode(before.encode()), predict(before, method, number, *rest)

@@ -245,7 +245,7 @@ async def test_stalled_response_may_pin_as_much_as_is_left_of_a_full_history():
         server.write(WRITES)
         server.allow(server.state.history_size - is_full)
         assert await server.update()
-        assert delays == [0] * (is_full and factor > 1)
+        assert delays == ([0] if is_full and factor > 1 else [])
 
 
 @virtual

@@ -55,7 +55,7 @@ def replacements(node: ast.AST) -> Iterator[str]:
             first, second = f"{show(a)} >= {show(c)}", f"{show(b)} >= {show(d)}"
             yield from (first, second, f"({first} and {second})", f"({first} or {second})")
         case ast.Compare(ast.Call() as call, [ast.Eq() | ast.NotEq() as operator], [_]):
-            yield f"{show(call)} is {'not ' * isinstance(operator, ast.Eq)}None"
+            yield f"{show(call)} is {'not ' if isinstance(operator, ast.Eq) else ''}None"
         case ast.Compare(left, [_, _] as operators, [middle, right]):
             yield show(ast.Compare(left, operators[:1], [middle]))
             yield show(ast.Compare(middle, operators[1:], [right]))

@@ -483,7 +483,7 @@ async def test_role_only_advances_even_through_a_server_that_has_missed_a_change
         leader = await cluster.leader()
         follower = cluster.servers[leader.server_id % 3 + 1]
         await cluster.start(4)
-        cluster.partition([follower.server_id] * is_lagging)
+        cluster.partition([follower.server_id] if is_lagging else [])
         for role in ("learner", first):
             await make(role, leader)
         cluster.heal()

@@ -306,7 +306,7 @@ async def test_every_kind_of_connection_passes_every_check(
     transport = partial(
         Transport,
         find_objection=objection,
-        answer_question=lambda said: "answer" * (said.text == "question"),
+        answer_question=lambda said: "answer" if said.text == "question" else "",
         on_other_cluster=other_clusters.append,
     )
     monkeypatch.setattr("tests.raft.transport.members.Transport", transport)
@@ -322,8 +322,8 @@ async def test_every_kind_of_connection_passes_every_check(
         b.transport.add_peer(3, [])
         b.transport.require_version(3)
         await asyncio.sleep(0.5)
-        objection.return_value = "no" * (flaw == "objection")
-        b.transport.mark_removed([8, 3, 9] * (flaw == "removed"))
+        objection.return_value = "no" if flaw == "objection" else ""
+        b.transport.mark_removed([8, 3, 9] if flaw == "removed" else [])
         async with connection(b, greeting(said)) as (reader, _):
             code, _ = await read_answer(reader)
     assert code == {"": ACCEPTED, "removed": REMOVED}.get(flaw, REJECTED)

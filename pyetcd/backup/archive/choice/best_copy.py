@@ -155,7 +155,8 @@ def read_branch(
         (branches, history), oldest = sources[0], min(backup.name.time for backup in eligible)
         others = branches.listing.histories
         has_begun = goal.start or min(map(began_at, others)) <= goal.moment
-        owner = f" of cluster {history[0].name.cluster_id:x}" * bool(len(others) > 1 and has_begun)
+        is_one_of_several = len(others) > 1 and has_begun
+        owner = f" of cluster {history[0].name.cluster_id:x}" if is_one_of_several else ""
         raise BackupError(
             f"the oldest backup{owner} in {branches.location} is from {show_moment(oldest)}, "
             f"after the requested time, {show_moment(goal.moment)}"

@@ -57,7 +57,7 @@ def live(life: Life) -> list[str]:
 
 def replay_command(life: Life) -> str:
     flags = f"--only {life.kind} --first {life.seed} --rounds {life.rounds}"
-    return f"python -m {__spec__.name} {flags}" + " --old-manual" * life.has_old_manual
+    return f"python -m {__spec__.name} {flags}" + (" --old-manual" if life.has_old_manual else "")
 
 
 def main() -> int:

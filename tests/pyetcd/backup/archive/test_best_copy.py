@@ -97,9 +97,9 @@ def test_damaged_copy_is_used_only_for_what_the_intact_one_lacks(
     files = [backup.name.file for backup in saved.backups]
     for file in files if lost == "full backups" else saved.changes[-2:-1]:
         flip(damaged, file)
-    restored = restore(damaged, saved.copy("b", without=saved.changes[-1:] * is_behind))
+    restored = restore(damaged, saved.copy("b", without=saved.changes[-1:] if is_behind else []))
     assert (index_of(restored), restored.problems) == (index_of(saved.restore()), [])
-    assert sorted(map(str, restored.locations)) == ["a"] * is_behind + ["b"]
+    assert sorted(map(str, restored.locations)) == (["a"] if is_behind else []) + ["b"]
 
 
 def test_copy_without_any_full_backup_completes_another(saved: Storage) -> None:
@@ -151,7 +151,9 @@ def test_unreadable_backup_in_another_location_is_reported_if_it_may_be_newer(
     other = saved.copy("b", without=saved.content)
     other.content[name.file] = b"damaged"
     problems = restore(saved.copy("a"), other, moment=newest.time + goal).problems
-    assert [f"b/{name.file} is damaged" in text for text in problems] == [True] * is_reported
+    assert [f"b/{name.file} is damaged" in text for text in problems] == (
+        [True] if is_reported else []
+    )
 
 
 @pytest.mark.parametrize("is_continued", [False, True])

@@ -40,7 +40,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("virtual_backups")]
 async def test_copy_does_not_replace_a_cluster_that_keeps_running(
     tmp_path: Path, is_idle: bool
 ) -> None:
-    async with BackedUpSite(tmp_path, 1, *["--backup-interval=20s"] * is_idle) as site:
+    async with BackedUpSite(tmp_path, 1, *(["--backup-interval=20s"] if is_idle else [])) as site:
         trial = await run_beside_a_copy(site)
         if is_idle:
             await asyncio.sleep(20)

@@ -55,7 +55,7 @@ def left_after_eviction(history: History, budget: int, limit: int, damaged: str 
     inventory.evict(budget * BLOCK, limit * BLOCK, lambda saved: letters[saved] not in damaged)
     assert inventory.total_bytes == len(storage.content) * BLOCK
     words = (
-        letter * (saved.name.file in storage.content)
+        (letter if saved.name.file in storage.content else "")
         + letter.lower() * len(storage.files(saved.name.folder))
         for saved, letter in letters.items()
     )
@@ -115,19 +115,19 @@ def test_changes_without_a_full_backup_are_deleted_only_if_no_other_cluster_can_
     storage = store(history, [failed, *kept])
     listing = Listing([[changed(backup(other_ended_at), generation=1)], history][::order], {})
     Inventory(storage, listing, history, CONFIG, None).evict(0, 0, lambda _: True)
-    expected = change_files([history[-1], *kept, *[failed] * (not is_own)])
+    expected = change_files([history[-1], *kept, *([] if is_own else [failed])])
     assert set(storage.content) == {history[-1].name.file, *expected}
 
 
 @pytest.mark.parametrize("is_listed", [False, True])
 def test_backup_stays_while_it_has_the_only_copy_of_the_newest_changes(is_listed: bool) -> None:
-    history = history_of(kept_changes=((40, 50),) * is_listed)
+    history = history_of(kept_changes=((40, 50),) if is_listed else ())
     storage, needed = store(history), f"{history[-2].name.folder}/{change_name(45, 55)}"
     storage.content[needed] = bytes(BLOCK)
     measure(storage, history).evict(0, 0, lambda _: True)
     # Release 1.5 ignores a folder without its full backup.
     newest = {history[-1].name.file, *change_files(history[-1:])}
-    kept = {history[-2].name.file, needed, *change_files(history[-2:-1] * is_listed)}
+    kept = {history[-2].name.file, needed, *change_files(history[-2:-1] if is_listed else [])}
     assert set(storage.content) == newest | kept
     storage.content[shipped := f"{history[-1].name.folder}/{change_name(51, 55)}"] = bytes(BLOCK)
     history = history[-2:]

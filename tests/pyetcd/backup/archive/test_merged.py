@@ -65,7 +65,7 @@ def test_clocks_overrule_what_a_directory_held_only_for_files_from_other_directo
 ) -> None:
     forced = saved(200, 20, OLD, ancestry=FORCED, revision=1000, generation=1)
     later = saved(150, 60, **{} if is_copied else {"beginning": OLD.summary.beginning})
-    assert current(OLD, later, forced) == [[100, 150]] * (not is_copied) + [[200]]
+    assert current(OLD, later, forced) == ([] if is_copied else [[100, 150]]) + [[200]]
 
 
 def test_ancestor_whose_clock_was_ahead_does_not_replace_a_copied_branch() -> None:

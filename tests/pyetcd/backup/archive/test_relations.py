@@ -72,13 +72,13 @@ def test_cluster_on_the_same_address_is_replaced_unless_it_ran_beside_the_parent
     order: str,
 ) -> None:
     stranger, parent = backup(100, cluster=9), backup(100)
-    stranger = recorded(stranger, *[parent] * (order == "after"))
-    parent = recorded(parent, *[stranger] * (order == "before"))
+    stranger = recorded(stranger, *([parent] if order == "after" else []))
+    parent = recorded(parent, *([stranger] if order == "before" else []))
     if order == "beside":
         parent = parent._replace(name=backup(150).name)
         stranger = stranger._replace(name=backup(150, cluster=9).name)
     new = recorded(backup(200, cluster=2), stranger, parent, parent=1)
-    others = [parent] * (order != "parent deleted")
+    others = [parent] if order != "parent deleted" else []
     assert is_first_replaced(stranger, new, *others) == (order != "beside")
 
 
@@ -146,7 +146,7 @@ def test_ambiguity_is_logged_once_each_time_it_arises(caplog: pytest.LogCaptureF
     catalog = Mock(location=Storage())
     check = AmbiguityCheck(catalog)
     for is_shared, warnings in [(False, 0), (True, 1), (True, 1), (False, 1), (True, 2)]:
-        catalog.read.return_value = listing_of(own, *[other] * is_shared)
+        catalog.read.return_value = listing_of(own, *([other] if is_shared else []))
         check.run(own.history_id)
         assert (check.is_ambiguous, len(caplog.messages)) == (is_shared, warnings)
     assert other.name.file in caplog.text
@@ -170,7 +170,9 @@ def test_member_continues_only_backups_of_its_own_branch(
     recent = RecentEntries(Mock(**{"applier.ancestry": own}), 1000)
     recent.start = Position(50, 50)
     saved = changed(backup(100, revision=revision), position=recent.start, ancestry=ancestry)
-    assert recent.own_history(listing_of(saved), Mock(revision=200)) == [saved] * is_continued
+    assert recent.own_history(listing_of(saved), Mock(revision=200)) == (
+        [saved] if is_continued else []
+    )
 
 
 @pytest.mark.parametrize(

@@ -163,7 +163,7 @@ def test_backup_without_changes_expires_an_earlier_one_only_if_it_reaches_as_far
     storage = Storage()
     storage.content = dict.fromkeys([plain.name.file, *earlier], b"")
     list(prune(storage, Listing([history], {}), history, BackupConfig(Path(), 1, 1), math.inf))
-    assert set(storage.content) == {plain.name.file, *earlier * is_kept}
+    assert set(storage.content) == {plain.name.file, *(earlier if is_kept else [])}
 
 
 def test_prune_deletes_only_files_of_its_own_history() -> None:

@@ -90,7 +90,7 @@ async def test_backups_are_evicted_only_above_the_allowance_and_if_that_helps(di
         disk.total_bytes, disk.kept_bytes, disk.least_useful = total, kept, useful
         await disk.manage([OWN]).make_room(disk, changes=changes)
         is_due = total + changes > 70 and (kept == 80 or 0 < useful <= total)
-        assert disk.evictions == [(70 - changes, 80 - changes)] * is_due
+        assert disk.evictions == ([(70 - changes, 80 - changes)] if is_due else [])
 
 
 @virtual

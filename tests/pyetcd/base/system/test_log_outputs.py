@@ -175,7 +175,7 @@ def test_rotated_file_is_deleted_only_once_its_compressed_copy_is_durable(
         if failing:
             patch.setattr(f"pyetcd.base.system.files.{failing}", fail)
         file.write(["a" * (1 << 20)])
-    assert [old.read_text() for old in tmp_path.glob("a-*.log")] == ["old"] * bool(failing)
+    assert [old.read_text() for old in tmp_path.glob("a-*.log")] == (["old"] if failing else [])
     assert {old.stat().st_mode & 0o777 for old in tmp_path.glob("a-*")} == {0o640}
 
 

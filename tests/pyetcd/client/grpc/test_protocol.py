@@ -204,7 +204,9 @@ def test_call_that_the_server_declines_still_counts_as_sent() -> None:
 def test_write_waits_until_a_proxy_has_accepted_its_headers(is_proxy: bool) -> None:
     pair = Pair()
     _, stream = pair.start()
-    pair.server.send_headers(stream, GRPC + [("server", "nginx")] * is_proxy, end_stream=True)
+    pair.server.send_headers(
+        stream, GRPC + ([("server", "nginx")] if is_proxy else []), end_stream=True
+    )
     pair.talk()
     read, accepted, declined = calls = [Call(HEADERS, b"request") for _ in range(3)]
     for call in calls:
@@ -227,7 +229,9 @@ def test_write_that_has_ended_unsent_stays_unsent(end: str, is_proxy: bool) -> N
     """It waits either for a proxy to accept its headers, or for credit."""
     pair = Pair(INITIAL_WINDOW_SIZE=100)
     _, stream = pair.start()
-    pair.server.send_headers(stream, GRPC + [("server", "nginx")] * is_proxy, end_stream=True)
+    pair.server.send_headers(
+        stream, GRPC + ([("server", "nginx")] if is_proxy else []), end_stream=True
+    )
     pair.talk()
     call, client = Call(HEADERS, bytes(1 if is_proxy else 200)), pair.client
     call.is_write = True

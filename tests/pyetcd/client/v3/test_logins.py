@@ -105,7 +105,9 @@ async def test_only_disabled_authentication_lets_a_request_continue_after_a_reje
         member.login_faults = [Answer(v3_errors.http_status(code), b"", code=code, reason=reason)]
         with suppress(Refused):
             await put(member.gateway)
-        assert member.tokens == [""] * reason.endswith("authentication is not enabled"), reason
+        assert member.tokens == (
+            [""] if reason.endswith("authentication is not enabled") else []
+        ), reason
 
 
 async def test_write_is_repeated_with_a_new_token_only_if_the_old_one_was_rejected():

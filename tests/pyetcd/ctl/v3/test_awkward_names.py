@@ -133,7 +133,7 @@ def install(etcd: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd
         for key in KEYS:
             etcd.client.put(key, "")
             items = completion.get_completions(["--endpoints", etcd.url, "get"], key[:3])
-            assert [item.value for item in items] == [key] * (key in COMPLETED)
+            assert [item.value for item in items] == ([key] if key in COMPLETED else [])
             Path(key[1:3]).write_text(
                 "".join(f"{completion.format_completion(item)}\n" for item in items)
             )

@@ -190,7 +190,7 @@ def test_changes_of_a_transaction_stay_together(source, destination) -> None:
         while not seen or "end" not in [*seen.values()][-1]:
             event = next(events)
             if not event.kv.key.startswith(KEY):
-                change = "-" * event.is_deletion + event.kv.key
+                change = ("-" if event.is_deletion else "") + event.kv.key
                 seen.setdefault(event.kv.mod_revision, []).append(change)
     names = [f"a{number}" for number in range(12)]
     assert [sorted(values) for values in seen.values()] == [

@@ -210,7 +210,7 @@ class Host:
 
     def prepare(self, upload: Mapping[str, bytes]) -> None:
         program = self.program
-        extra = "-s3" * (b'"s3://' in upload["settings.json"])
+        extra = "-s3" if b'"s3://' in upload["settings.json"] else ""
         for name, content in upload.items():
             if name.startswith("program/"):
                 program = Program(digest(content)[:12] + extra, name.split("-")[1])
@@ -395,7 +395,7 @@ class World:
                 is_ready = self.is_ready(host)
                 cluster_id, member_id = host.own_data
                 probes.append(
-                    Probe(url, member_id, cluster_id, leader, is_ready, members * is_ready)
+                    Probe(url, member_id, cluster_id, leader, is_ready, members if is_ready else ())
                 )
         return View(tuple(probes), tuple(errors))
 

@@ -190,7 +190,7 @@ def test_a_faulty_machine_gets_a_revocation_if_it_can_store_it(lab: Lab, fault: 
     lab.deploy()
     lost, host, began = lose_a_laptop(lab), lab.world.host(2), lab.now
     host.has_systemd = fault != "systemd hangs"
-    host.failing_steps = ("prepare",) * (fault == "/var is full")
+    host.failing_steps = ("prepare",) if fault == "/var is full" else ()
     if fault == "settings are damaged":
         host.files = host.files | {SETTINGS: host.files[SETTINGS] + b"\0\0"}
     if fault == "member keeps crashing":

@@ -30,4 +30,4 @@ def test_only_differences_that_affect_a_member_are_named(name, digests, expected
     }
     members = [(SimpleNamespace(machine=machine), None) for machine in machines[:2]]
     lines = drop_ins.describe(SimpleNamespace(installed=installed, reachable=members))
-    assert [expected in line for line in lines] == [True] * bool(expected)
+    assert [expected in line for line in lines] == ([True] if expected else [])

@@ -102,7 +102,7 @@ def test_grants_stay_pending_until_they_are_complete(changes: int) -> None:
     assert not deployment.roles
     with suppress(InitError):
         deployment.apply(changes)
-    pending = ["app"] * (changes < 5) + ["web"] * (changes < 9)
+    pending = (["app"] if changes < 5 else []) + (["web"] if changes < 9 else [])
     assert deployment.apply() == [f"{user} now has access" for user in pending]
     assert deployment.users == {"app": {"app"}, "web": {"web"}}
     assert deployment.roles == {"app": {*PREFIXES}, "web": {"c/"}}

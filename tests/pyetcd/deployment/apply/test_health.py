@@ -48,7 +48,7 @@ def test_only_a_new_or_more_severe_issue_counts(
     known = issue("backup", "c")
     earlier = Health("", "", 1, (known, before) if before else (known,))
     later = Health("", "", 1, (known, after))
-    assert find_regressions(earlier, later, "a", ["faulty"]) == [after] * is_worse
+    assert find_regressions(earlier, later, "a", ["faulty"]) == ([after] if is_worse else [])
 
 
 def test_every_documented_check_counts_unless_no_change_is_to_blame_for_it() -> None:

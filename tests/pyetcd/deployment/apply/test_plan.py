@@ -350,7 +350,7 @@ def test_only_a_learner_that_will_be_promoted_is_waited_for(state: str, plan: st
         {"pyetcd.env": content, "generated.env": content}
     )
     steps = make_plan(survey._replace(view=View((*voters, learner._replace(is_ready=False)))))
-    assert [f"{step.action.name.lower()} d" for step in steps] == [plan] * bool(plan)
+    assert [f"{step.action.name.lower()} d" for step in steps] == ([plan] if plan else [])
 
 
 def test_a_step_says_what_it_changes() -> None:

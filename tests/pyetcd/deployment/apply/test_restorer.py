@@ -194,7 +194,7 @@ def test_nothing_is_written_to_reserved_space(
     restorer: Restorer, backups: Backups, is_own: bool
 ) -> None:
     restorer.offer("a", backups.early)
-    restorer.sources["a"] = str(restorer.root / "a") * is_own
+    restorer.sources["a"] = str(restorer.root / "a") if is_own else ""
     assert restorer.run(reserved=1 << 60) is None
     assert restorer.missing > 1 << 59
     assert not any(path.stat().st_size for path in restorer.work.glob("*/**/*") if path.is_file())

@@ -25,7 +25,7 @@ def test_a_failed_change_reaches_other_members_only_if_this_one_never_ran(
     lab: Lab, setting: str, was_up: bool, returns: bool
 ) -> None:
     lab.deploy(5)
-    stop(lab, *[2] * (not was_up))
+    stop(lab, *([] if was_up else [2]))
     lab.set(SETTING)
     lab.set(setting, "members/node2.env")
     host = lab.world.host(2)
@@ -93,7 +93,7 @@ def test_a_regained_quorum_holds_back_only_a_restart(
     lab: Lab, is_running: bool, flags: str
 ) -> None:
     lab.deploy(5)
-    stop(lab, 1, 2, 3, 4, *[5] * (not is_running))
+    stop(lab, 1, 2, 3, 4, *([] if is_running else [5]))
     lab.set(SETTING)
     lab.set(HANGING, "members/node2.env")
     lab.when("after activate restart node4", lab.wait)

@@ -223,7 +223,7 @@ def test_erased_machine_is_removed_until_the_rotation_is_over(
     lab: Lab, is_erased_first: bool
 ) -> None:
     lab.deploy()
-    lab.erase(*[1] * is_erased_first)
+    lab.erase(*([1] if is_erased_first else []))
     lab.wait()
     rebuild(lab, "rebuild-folder 10.0.0.2")
     lab.erase(1)

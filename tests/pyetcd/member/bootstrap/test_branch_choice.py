@@ -197,7 +197,7 @@ def test_recovery_does_not_replace_a_sibling_whose_revisions_it_did_not_see(
     first: int, location: str
 ) -> None:
     earlier = stepped("a", 2, 300, 2 * STEP)
-    later = stepped(location, 3, 400, first, follows=(earlier.file,) * (location == "a"))
+    later = stepped(location, 3, 400, first, follows=(earlier.file,) if location == "a" else ())
     assert current(earlier, later) == ["a", location]
 
 

@@ -126,7 +126,7 @@ async def test_any_members_backups_count_as_evidence(tmp_path: Path, place: int)
         await site.lose_all_disks()
         site.restore(source=file)
         for number, machine in enumerate(site.machines):
-            machine.flags = site.flags * (number == place)
+            machine.flags = [*site.flags] if number == place else []
             machine.start()
         await site.until(lambda: all(machine.is_voter for machine in site.machines))
         assert_one_step_above(site, seen)

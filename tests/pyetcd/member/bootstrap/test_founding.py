@@ -279,7 +279,7 @@ async def test_only_the_member_with_the_newest_backup_creates_a_cluster_and_only
         creates = own == rival == ranks.index(max(ranks))
         assert isinstance(found, Identity) == creates, (ranks, own, rival)
         assert waiting.is_creating == (own == ranks.index(max(ranks)))
-        assert location.restored == [found] * (creates and any(ranks))
+        assert location.restored == ([found] if creates and any(ranks) else [])
 
 
 @virtual

@@ -224,7 +224,7 @@ async def test_files_are_set_aside_only_if_they_are_unusable_and_the_cluster_rep
     assert (world.waiting is not None and world.waiting.has_unusable_data) == is_unusable
     world.serve(RUNNING, B, C)
     world.replies = {B: ["accepted"]}
-    for flags in ([], ["--initial-cluster-state=existing"], *[[AUTO, FORCE]] * bool(error)):
+    for flags in ([], ["--initial-cluster-state=existing"], *([[AUTO, FORCE]] if error else [])):
         await fails(error or BootstrapError, *flags)
     if is_unusable:
         assert await start(world, tmp_path, *own, AUTO) == []

@@ -98,7 +98,9 @@ async def test_another_cluster_prevents_a_new_one_if_it_has_a_quorum_or_expects_
     """The remnant of a lost one sees a cluster ID mismatch, and its scripts let it join again."""
     for learner, unstarted, running in product(("", A, B), ("", A, B), ({B}, {C}, {B, C})):
         members = {
-            number: Member(number, "m", (url,), (url,) * (url != unstarted), 0, url == learner)
+            number: Member(
+                number, "m", (url,), (url,) if url != unstarted else (), 0, url == learner
+            )
             for number, url in enumerate((B, A, C), 1)
         }
         fake, voters = FakeNetwork(), {A, B, C} - {learner}

@@ -63,12 +63,12 @@ def model_of(value: Any) -> Any:
 def ambiguities(value: Any, key: str = "") -> list[str]:
     """Return the keys that are stored like something else, independently of the product's rules."""
     if isinstance(value, str):
-        return [key] * (value in ("null", "[]", "{}"))
+        return [key] if value in ("null", "[]", "{}") else []
     if not isinstance(value, dict | list):
         return []
     children = value.items() if isinstance(value, dict) else enumerate(value)
     numbers = {str(number) for number in range(len(value))}
-    found = [key] * (bool(key and value) and isinstance(value, dict) and {*value} == numbers)
+    found = [key] if bool(key and value) and isinstance(value, dict) and {*value} == numbers else []
     for name, child in children:
         path = f"{key}/{name}" if key else str(name)
         found += [path] if "/" in str(name) else ambiguities(child, path)

@@ -173,7 +173,7 @@ def test_comment_that_looks_like_a_value_is_reported(monkeypatch, loader, conten
     reader = KeyFileReader(content.encode())
     reader.read()
     found = [text for text in reader.warnings if "nested=True" not in text]
-    assert [warning in text for text in found] == [True] * bool(warning)
+    assert [warning in text for text in found] == ([True] if warning else [])
 
 
 def test_warnings_are_limited() -> None:

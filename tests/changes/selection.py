@@ -4,6 +4,8 @@ import re
 from functools import cache
 from pathlib import Path
 
+from tests.changes.pages import find_readers
+
 # Tests outside their subject's folder, which span packages or need a browser, members or machines
 _ELSEWHERE = {
     ".github": "tests/deploy/test_workflows.py",
@@ -34,6 +36,8 @@ def find_tests(path: Path) -> list[Path]:
     """
     if path.match("test_*.py"):
         return [path] if path.exists() else []
+    if path.suffix == ".md":
+        return sorted({Path(test.split("::")[0]) for test in find_readers(Path.cwd(), path.name)})
     mirroring, naming = _mirroring(path), _naming(path)
 
     def distance(test: Path) -> tuple[bool, ...]:
@@ -51,30 +55,23 @@ def find_tests(path: Path) -> list[Path]:
 def _listed(path: Path) -> set[Path]:
     found: set[Path] = set()
     for subject, name in _ELSEWHERE.items():
-        if path.is_relative_to(subject) and path.suffix != ".md":
+        if path.is_relative_to(subject):
             found.update(Path(name).glob("test_*.py") if Path(name).is_dir() else [Path(name)])
     return found
 
 
 def _mirroring(path: Path) -> set[Path]:
     """Return the tests in the nearest folder of `tests` that corresponds to the file's folder."""
-    top = path.parts[0]
-    if top in ("tests", "examples"):
+    if path.parts[0] in ("tests", "examples"):
         folders = path.parents[:-1]
     else:
         folders = ("tests" / path).parents[:-2]
-    if path.suffix == ".md" and (top != "docs" or _is_generated(path)):
-        return set()  # Only the tests that name such a page read it.
     # Small packages share their parent's folder, whereas a subfolder belongs to another package.
     return next(filter(None, ({*folder.glob("test_*.py")} for folder in folders)), set())
 
 
-def _is_generated(path: Path) -> bool:
-    return path.exists() and "<!-- `make docs` generates" in path.read_text("utf-8")
-
-
 def _naming(path: Path) -> set[Path]:
-    """Return the tests that import from a module, or that name a script, a page or another file."""
+    """Return the tests that import from a module, or that name a script or another file."""
     if path.suffix == ".py" and len(path.parts) > 1 and path.stem.isidentifier():
         module = path.parent if path.stem == "__init__" else path.with_suffix("")
         package, name = r"\.".join(module.parts[:-1]), module.name

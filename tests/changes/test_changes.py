@@ -57,6 +57,8 @@ PROJECT = {
         ("docs/reference/metrics.md", "docs/test_references.py", True),
         ("docs/reference/limits.md", "docs/test_pages.py", True),
         ("docs/reference/metrics.md", "docs/test_installer.py", False),
+        ("docs/use/locks.md", "docs/test_programming.py", True),
+        ("docs/use/locks.md", "docs/test_installer.py", False),
         ("pyetcd/deployment/rebuild/keys.py", "pyetcd/deployment/rebuild/test_rebuild.py", True),
         ("pyetcd/ctl/data_dir.py", "pyetcd/ctl/test_snapshot.py", True),
         ("pyetcd/ctl/key_import.py", "pyetcd/ctl/v3/test_import_prune.py", True),

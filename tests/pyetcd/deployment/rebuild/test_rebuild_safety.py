@@ -63,6 +63,20 @@ def test_machine_that_lists_only_itself_is_no_majority(lab: Lab) -> None:
     assert "for node1, node2, node3." in rebuild(lab, "rebuild-folder 10.0.0.2 --prefer node2")
 
 
+def test_removed_machine_counts_neither_for_the_majority_nor_as_a_member(lab: Lab) -> None:
+    lab.deploy()
+    lab.power_off(3)
+    lab.init("remove node3")
+    lab.apply()
+    lab.power_on(3)
+    from_removed = "rebuild-folder 10.0.0.3 --prefer node1"
+    lab.power_off(2)
+    assert "only 1 of 2 machines can be read" in refused(lab, from_removed)
+    lab.power_on(2)
+    assert "for node1, node2." in rebuild(lab, from_removed)
+    assert not (CLUSTER / "node3").exists()
+
+
 def test_member_of_another_cluster_is_not_read(lab: Lab) -> None:
     lab.deploy()
     lab.world.host(3).files[ETC + "member"] += b"another"

@@ -16,7 +16,7 @@ V3: Final = {
     "txn": ("v3.txn", "Run a transaction read from stdin."),
     "list": ("v3.listing", "Print the keys and subfolders directly inside a folder."),
     "edit": ("v3.edit", "Edit a key's value in $VISUAL or $EDITOR."),
-    "cp": ("v3.copies", "Copy a key with its lease, or a folder."),
+    "cp": ("v3.copies", "Copy a key or a folder."),
     "mv": ("v3.copies", "Rename a key or a folder."),
     "export": ("v3.key_export", "Export keys to a YAML or JSON file."),
     "import": ("key_import", "Import keys from a YAML, JSON, TOML or .env file."),

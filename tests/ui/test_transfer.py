@@ -175,7 +175,7 @@ def test_folder_is_copied_and_renamed_as_a_whole(etcd, page):
         assert (read(etcd, folder), read(etcd, b"/app/")) == (replaced, values)
 
 
-def test_renamed_key_keeps_its_lease(etcd, page):
+def test_renamed_key_keeps_the_time_that_was_left(etcd, page):
     lease = call(etcd.url, "lease/grant", TTL=500)["ID"]
     write(etcd, {b"old": b"it"}, lease=lease)
     page.goto(f"{etcd.url}/ui/#/keys/old")
@@ -186,6 +186,40 @@ def test_renamed_key_keeps_its_lease(etcd, page):
     page.get_by_role("heading", name="new").wait_for()
     page.get_by_text("expires in 8 min").wait_for()
     assert (read(etcd, b"new"), read(etcd, b"old")) == ({b"new": b"it"}, {})
+
+
+@pytest.mark.parametrize("action", ["copy", "rename"])
+def test_folder_with_a_running_program_is_copied_without_its_lease(etcd, page, action):
+    lease, other = (int(call(etcd.url, "lease/grant", TTL=500)["ID"]) for _ in range(2))
+    lock = f"job/{lease:x}"
+    for name in (lock, "token", "web"):
+        etcd.client.put(f"app/{name}", "new", lease=lease)
+    etcd.client.put("new/web", "old", lease=other)
+    page.goto(f"{etcd.url}/ui/#/keys/app/")
+    page.get_by_role("button", name="Copy or rename").click()
+    page.get_by_label("New name").fill("new/")
+    page.get_by_role("button", name=f"Preview {action}").click()
+    page.get_by_text("will get a new lease with the time that is left").wait_for()
+    page.get_by_role("button", name="replacing 1").click()
+    page.get_by_role("button", name="Open the new folder").wait_for()
+    leases = {kv.key: kv.lease for kv in etcd.client.get_prefix("").kvs}
+    assert (leases[f"app/{lock}"], leases["new/web"]) == (lease, other)
+    assert leases["new/token"] not in (0, lease, other)
+    assert (f"new/{lock}" in leases, "app/web" in leases) == (action == "copy", action == "copy")
+    etcd.advance(510)
+    assert not etcd.client.get_prefix("").kvs
+
+
+def test_undoing_a_deletion_does_not_restore_a_lock(etcd, page):
+    lease = int(call(etcd.url, "lease/grant", TTL=500)["ID"])
+    for name in (f"job/{lease:x}", "web"):
+        etcd.client.put(f"app/{name}", "", lease=lease)
+    page.goto(f"{etcd.url}/ui/#/keys/app/")
+    page.get_by_role("button", name="Delete", exact=True).click()
+    page.get_by_role("dialog").get_by_role("button", name="Delete").click()
+    page.get_by_role("button", name="Undo").click()
+    page.get_by_text("1 key was not restored").wait_for()
+    assert [kv.key for kv in etcd.client.get_prefix("").kvs] == ["app/web"]
 
 
 def test_any_two_revisions_are_compared(etcd, page):

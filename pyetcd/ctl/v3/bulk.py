@@ -1,6 +1,6 @@
 """Shared code for `cp`, `mv` and `import`: previews, up-front validation and undo."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby, takewhile
 from operator import itemgetter
@@ -55,6 +55,8 @@ class Batch:
     conditions: list[rpc.Compare] = field(default_factory=list)
     # The keys that an import deletes. Such a batch is the only one, and may have no puts.
     pruned: list[bytes] = field(default_factory=list)
+    # Completes the batch just before it is written
+    prepare: Callable[["Batch"], Awaitable[None]] | None = None
 
     def targets(self) -> list[bytes]:
         return [put.key for put in self.puts] + self.pruned
@@ -128,6 +130,8 @@ async def _write(
     try:
         for batch in batches:
             check_signals()
+            if batch.prepare is not None:
+                await batch.prepare(batch)
             try:
                 response = await change(cluster, batch.operations(), batch.conditions)
             except BaseException as error:

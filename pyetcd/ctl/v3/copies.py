@@ -1,6 +1,7 @@
 """The `cp` and `mv` commands, which etcdctl does not have."""
 
 from collections.abc import Iterator
+from itertools import groupby, islice
 from typing import Any, Final
 
 import click
@@ -11,9 +12,11 @@ from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.bulk import Batch, Planned, apply, preview, preview_flags
 from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
+from pyetcd.ctl.v3.copy_leases import CopyLeases, is_lease_of_copy
 from pyetcd.ctl.v3.keys import PREFIX
-from pyetcd.ctl.v3.output import header_of, quoted
+from pyetcd.ctl.v3.output import counted, header_of, quoted
 from pyetcd.ctl.v3.transactions import MAX_OPERATIONS, parts, read_keys
+from pyetcd.protocol.lock_keys import is_lock_key
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.kv import KeyValue
 
@@ -32,7 +35,9 @@ _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 @preview_flags
 @cluster_command("<key> <new_key>", _WRONG.format("cp"), limited=False)
 async def copy(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None:
-    """Copy a key with its lease, or a folder.
+    """Copy a key or a folder.
+
+    If a key has a lease, its copy gets a lease of its own, with the time that was left.
 
     The copy is atomic for up to 4,000 keys and 1 MiB. A command that undoes the change is printed
     on stderr.
@@ -50,6 +55,9 @@ async def copy(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None
 @cluster_command("<key> <new_key>", _WRONG.format("mv"), limited=False)
 async def move(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None:
     """Rename a key or a folder.
+
+    A key with a lease gets a new one, with the time that was left. The keys of locks and elections
+    in a folder stay in place.
 
     The change is atomic for up to 4,000 keys and 1 MiB. A command that undoes it is printed on
     stderr.
@@ -75,6 +83,10 @@ async def _copy(
     kvs, revision = found.kvs, header_of(found).revision
     if not literal:
         target = _target_prefix(source, target, kvs) if prefix else _target_key(source, target)
+    # Deleting such a key would release the lock while its holder still relies on it.
+    locks = {kv.key for kv in kvs if is_move and prefix and is_lock_key(kv.key, kv.lease)}
+    if not (kvs := [kv for kv in kvs if kv.key not in locks]):
+        raise failure(f"all keys in {quoted(source)} belong to locks or elections")
     copies = [
         KeyValue(target + kv.key[len(source) :], value=kv.value, lease=kv.lease) for kv in kvs
     ]
@@ -85,15 +97,23 @@ async def _copy(
     if is_move and prefix and target.startswith(source):
         raise bad_arguments(f"{quoted(target)} is the same as {quoted(source)}, or inside it")
     existing: dict[bytes, KeyValue] = {}
-    if dry_run or with_diff or not overwrite:
+    may_replace_leases = prefix and any(kv.lease for kv in kvs)
+    if dry_run or with_diff or not overwrite or may_replace_leases:
         request = rpc.RangeRequest(copies[0].key, copies[-1].key + b"\0", revision=revision)
-        request.keys_only = not with_diff
+        # etcd 3.7 omits the leases from a listing without values.
+        request.keys_only = not (with_diff or (overwrite and may_replace_leases))
         existing = {kv.key: kv for kv in (await cluster.call(request, rpc.RangeResponse)).kvs}
     if not overwrite and (
         taken := next((duplicate for duplicate in copies if duplicate.key in existing), None)
     ):
         hint = "to replace existing keys, add --overwrite"
         raise failure(f"{quoted(taken.key)} exists already", hint=hint)
+    leased = [duplicate for duplicate in copies if duplicate.lease]
+    in_use = {kv.key for kv in leased if prefix and _is_in_use(existing.get(kv.key))}
+    leases = CopyLeases(cluster)
+    seconds = await leases.read((kv.key, kv.lease) for kv in leased if kv.key not in in_use)
+    for note in _notes(len(leased) - len(in_use), seconds, len(in_use), len(locks)):
+        click.echo(note, err=True)
     if dry_run or with_diff:
         plan = [
             Planned(duplicate.key, existing.get(duplicate.key), duplicate) for duplicate in copies
@@ -101,9 +121,31 @@ async def _copy(
         plan += [Planned(kv.key, kv, None) for kv in kvs] if is_move else []
         preview(cluster.settings, plan, with_diff=with_diff)
         return
-    batches = [*_batches(kvs, copies, revision, is_move=is_move, overwrite=overwrite)]
+    by_original = {kv.key: duplicate for kv, duplicate in zip(kvs, copies, strict=True)}
+    batches = [*_batches(found.kvs, by_original, revision, is_move=is_move, overwrite=overwrite)]
+    for batch in batches:
+        batch.prepare = leases.attach
+        for put in batch.puts:
+            put.ignore_lease = put.key in in_use
     where = f"from {quoted(source)} to {quoted(target)}"
     await apply(cluster, batches, "moved" if is_move else "copied", where)
+
+
+def _is_in_use(replaced: KeyValue | None) -> bool:
+    """Return whether a running program may rely on the lease of a key that a copy replaces."""
+    return replaced is not None and replaced.lease != 0 and not is_lease_of_copy(replaced.lease)
+
+
+def _notes(leased: int, seconds: int, in_use: int, locks: int) -> Iterator[str]:
+    if leased:
+        yield (
+            f"new lease for {counted(leased)}, with the time that was left (at most {seconds} s);"
+            " no program renews it"
+        )
+    if in_use:
+        yield f"keeping the lease of {counted(in_use)} at the target, which a program may be using"
+    if locks:
+        yield f"leaving {counted(locks)} of locks or elections in place"
 
 
 def _target_key(source: bytes, target: bytes) -> bytes:
@@ -134,22 +176,34 @@ def _target_prefix(source: bytes, target: bytes, kvs: list[KeyValue]) -> bytes:
 
 
 def _batches(
-    kvs: list[KeyValue], copies: list[KeyValue], revision: int, *, is_move: bool, overwrite: bool
+    kvs: list[KeyValue],
+    copies: dict[bytes, KeyValue],
+    revision: int,
+    *,
+    is_move: bool,
+    overwrite: bool,
 ) -> Iterator[Batch]:
-    """Divide a copy into transactions that fail if the keys have changed after `revision`."""
-    originals = iter(kvs)
-    for part in parts(copies):
-        batch = Batch([rpc.PutRequest(kv.key, kv.value, kv.lease) for kv in part])
+    """Divide a copy into transactions that fail if the keys have changed after `revision`.
+
+    `copies` maps the original names to the copies. The other `kvs` are left alone.
+    """
+    originals = (kv.key for kv in kvs)
+    # A key that is left alone counts towards the size, because it splits a deletion in two.
+    for part in parts(copies.get(kv.key, kv) for kv in kvs):
+        names = [*islice(originals, len(part))]
+        if not (old := [name for name in names if name in copies]):
+            continue
+        batch = Batch([rpc.PutRequest(copies[name].key, copies[name].value) for name in old])
         if not overwrite:
-            batch.conditions.append(_unchanged(part[0].key, part[-1].key, revision))
+            batch.conditions.append(_unchanged(batch.puts[0].key, batch.puts[-1].key, revision))
         if is_move:
-            old = [next(originals).key for _ in part]
+            runs = [[*run] for is_moved, run in groupby(names, copies.__contains__) if is_moved]
             batch.conditions.append(_unchanged(old[0], old[-1], revision))
             # A range condition cannot detect deleted keys, so check that each key still exists. If
             # there are too many keys for that, `apply` detects deletions afterwards.
             if len(old) <= _MAX_GUARDED_KEYS:
                 batch.conditions += map(_exists, old)
-            batch.deletions.append(rpc.DeleteRangeRequest(old[0], old[-1] + b"\0"))
+            batch.deletions += [rpc.DeleteRangeRequest(run[0], run[-1] + b"\0") for run in runs]
         yield batch
 
 

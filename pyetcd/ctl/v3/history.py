@@ -18,6 +18,7 @@ from pyetcd.ctl.v3.keys import note_folder
 from pyetcd.ctl.v3.moment import EXAMPLES, find_revision, not_offered, origin_text
 from pyetcd.ctl.v3.output import header_of, key_text, show, text
 from pyetcd.ctl.v3.transactions import read_each
+from pyetcd.protocol.lock_keys import is_lock_key
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.history import ChangesResponse, HistoryEvent
 from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
@@ -115,6 +116,8 @@ async def undelete(cluster: ClusterClient, name: str, without_lease: bool) -> No
         if left.TTL < 0:
             hint = "if it belongs to no lock or election, add --without-lease: the key then stays"
             raise failure(f"the lease of {name} has expired or was revoked", hint=hint)
+    if is_lock_key(key, lease):
+        raise failure(f"{name} belonged to a lock or an election, which it would block")
     is_missing = rpc.Compare(key=key, version=0)
     put = rpc.RequestOp(request_put=rpc.PutRequest(key, puts[-1].value, lease))
     answer = await cluster.call(rpc.TxnRequest([is_missing], [put]), rpc.TxnResponse)

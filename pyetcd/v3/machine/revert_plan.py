@@ -97,14 +97,15 @@ class RevertPlan(Reversion):
                 last[version.key] = version
             self.searched += len(page)
             yield
-        originals: dict[tuple[bytes, int], list[bytes]] = defaultdict(list)
-        copies: dict[tuple[bytes, int], list[Version]] = defaultdict(list)
+        # A renamed key has a lease if its original had one, but not the same.
+        originals: dict[tuple[bytes, bool], list[bytes]] = defaultdict(list)
+        copies: dict[tuple[bytes, bool], list[Version]] = defaultdict(list)
         for count, key in enumerate(sorted(first), 1):
             before, after = first[key].previous, last[key]
             if first[key].is_deletion and before is not None and self._readable.contain(key):
-                originals[before.value, before.lease].append(key)
+                originals[before.value, bool(before.lease)].append(key)
             if not after.is_deletion:
-                copies[after.value, after.lease].append(after)
+                copies[after.value, bool(after.lease)].append(after)
             if count % STEP == 0:
                 yield
         renames: Renames = {}

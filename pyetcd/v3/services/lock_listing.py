@@ -12,6 +12,7 @@ from itertools import chain, islice
 from typing import Final
 
 from pyetcd.base.step_size import StepSize
+from pyetcd.protocol.lock_keys import SEGMENT
 from pyetcd.protocol.messages import Message
 from pyetcd.protocol.messages.candidates import Candidate, CandidatesRequest, CandidatesResponse
 from pyetcd.v3.machine.permissions import KeyRanges
@@ -28,10 +29,6 @@ MAX_CANDIDATES: Final = 1000
 _VALUE_BYTES: Final = 200
 # The number of leased keys examined per step (about 1 ms of work)
 _STEP_KEYS: Final[StepSize] = 2000
-# The last segment of a candidate's key. A reader's KIND is `read`, and a semaphore's is `slotsN`.
-_SEGMENT: Final = re.compile(
-    rb"(?:(?P<reader>read)-|slots(?P<limit>[0-9]{1,19})-)?(?P<lease>-?[0-9a-f]+)(?:-[0-9a-f]+)?"
-)
 
 
 class CandidatesService(WaitingService):
@@ -99,7 +96,7 @@ def _oldest_first(found: dict[tuple[bytes, bytes], Candidate]) -> list[Candidate
 
 def _parse(name: bytes, key: bytes, lease: int) -> re.Match[bytes] | None:
     """Parse a key under `name`, or return None if it is not a candidate for that name."""
-    parts = _SEGMENT.fullmatch(key, len(name) + 1)
+    parts = SEGMENT.fullmatch(key, len(name) + 1)
     return parts if parts and lease and parts["lease"] == b"%x" % lease else None
 
 

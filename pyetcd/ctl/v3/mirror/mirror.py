@@ -17,8 +17,9 @@ from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.connection import ClusterClient, failure
 from pyetcd.ctl.v3.mirror.changes import PROGRESS_KEYS, Progress, Step, joined
 from pyetcd.ctl.v3.neighbors import warn_about_neighbors
-from pyetcd.ctl.v3.output import header_of, text
+from pyetcd.ctl.v3.output import header_of, quoted, text
 from pyetcd.ctl.v3.transactions import nested
+from pyetcd.protocol.lock_keys import is_lock_key
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.kv import KeyValue
 from pyetcd.protocol.messages.lease import (
@@ -39,6 +40,11 @@ _LEASE_SECONDS: Final = 10
 _UNCHECKED: Final = (
     f"Warning: the user may not read {PROGRESS_KEYS.decode()} on the source, so a mirror in the"
     " opposite direction would go unnoticed; to check for one, grant read access to that prefix"
+)
+_SKIPS_LOCKS: Final = "leaving out the keys of locks and elections, such as {key}"
+_COPIES_LOCKS: Final = (
+    "Warning: this also copies locks and elections, such as {key}; one that is held when the mirror"
+    " stops stays held at the destination until you delete its key"
 )
 # The HTTP status of errors such as "too many requests" and "database space exceeded"
 _EXHAUSTED: Final = 429
@@ -72,14 +78,16 @@ class Keys:
     def name_of(self, key: bytes) -> bytes:
         return key[len(self.prefix) :]
 
-    async def read(self, name: bytes, revision: int = 0) -> tuple[dict[bytes, bytes], bytes | None]:
-        """Return (values, next_name) for the page of keys that starts at `name`.
+    async def read(
+        self, name: bytes, revision: int = 0
+    ) -> tuple[dict[bytes, KeyValue], bytes | None]:
+        """Return (keys_by_name, next_name) for the page of keys that starts at `name`.
 
         `next_name` is None on the last page. Raises RevisionCompacted if `revision` is gone.
         """
         request = rpc.RangeRequest(*self.range_from(name), limit=_PAGE_KEYS, revision=revision)
         answer = await self.ask(request)
-        found = {self.name_of(kv.key): kv.value for kv in answer.kvs if not _is_progress(kv.key)}
+        found = {self.name_of(kv.key): kv for kv in answer.kvs if not _is_progress(kv.key)}
         return found, self.name_of(answer.kvs[-1].key) + b"\0" if answer.more else None
 
     async def has_any(self, first: bytes, last: bytes, revision: int) -> bool:
@@ -132,6 +140,7 @@ class Mirror:
         self._saved_at = 0
         self._has_saved = False
         self._has_warned = False
+        self._has_met_lock = False
         # The last error reported. It is "" initially, and None while the mirror is healthy.
         self._problem: str | None = ""
 
@@ -339,8 +348,12 @@ class Mirror:
         """Make the destination match the source at `progress.revision`, unless it is compacted."""
         start = progress.copied_to
         while start is not None:
-            wanted, source_end = await self._source.read(start, progress.revision)
-            found, destination_end = await self._destination.read(start)
+            originals, source_end = await self._source.read(start, progress.revision)
+            copies, destination_end = await self._destination.read(start)
+            wanted = {
+                name: kv.value for name, kv in originals.items() if self._admits(kv.key, kv.lease)
+            }
+            found = {name: kv.value for name, kv in copies.items()}
             # Compare only the range of names that both pages cover.
             end = min(
                 (bound for bound in (source_end, destination_end) if bound is not None),
@@ -384,9 +397,19 @@ class Mirror:
         changes = {
             self._source.name_of(key): None if event.is_deletion else event.kv.value
             for event in batch.events
-            if not _is_progress(key := encoded(event.kv.key))
+            if not _is_progress(key := encoded(event.kv.key)) and self._admits(key, event.kv.lease)
         }
         return Step(changes, replace(progress, revision=batch.revision))
+
+    def _admits(self, key: bytes, lease: int) -> bool:
+        """Return whether to copy a key. Only a running mirror deletes the copy of a lock again."""
+        if not is_lock_key(key, lease):
+            return True
+        if not self._has_met_lock:
+            self._has_met_lock = True
+            note = _SKIPS_LOCKS if self._once else _COPIES_LOCKS
+            click.echo(note.format(key=quoted(key)), err=True)
+        return not self._once
 
 
 def _progress_in(kv: KeyValue) -> Progress:

@@ -1,9 +1,11 @@
 // Changes many v3 keys in batched transactions.
 //
 // A change is {key, before, after}. `before` is what the user has seen, and `after` what to write:
-// {value, lease, revision}, or null if the key is missing.
+// {value, lease, revision}, or null if the key is missing. If it has `needsOwnLease`, the key is not attached to the
+// lease of `after`, but to a new one with the time that is left.
 
 import { call } from "../api.js";
+import { grantForCopies } from "./leases.js";
 
 // Members accept 128 operations per transaction, unless --max-txn-ops is lower.
 const MAX_OPERATIONS = 100;
@@ -33,8 +35,8 @@ export async function validate(groups) {
     const changes = batch.flat();
     // Members check a transaction before they evaluate its condition, and this one is never true.
     const compare = [{ key: btoa(changes[0].key), target: "VERSION", result: "LESS", version: "0" }];
-    const success = changes.map((planned) =>
-      toOperation({ ...planned, after: planned.after && { ...planned.after, value: "" } }),
+    const success = changes.map(({ key, before, after, needsOwnLease }) =>
+      toOperation({ key, before, after: after && { value: "", lease: needsOwnLease ? undefined : after.lease } }),
     );
     await call("/v3/kv/txn", { compare, success });
   }
@@ -65,7 +67,10 @@ async function send(groups) {
   const compare = changes.map(({ key, before }) => {
     return { key: btoa(key), target: "MOD", result: "EQUAL", mod_revision: before?.revision ?? "0" };
   });
-  const { succeeded, header } = await call("/v3/kv/txn", { compare, success: changes.map(toOperation) });
+  const leases = await grantForCopies(changes.filter((each) => each.needsOwnLease).map(({ after }) => after.lease));
+  const withLease = (each) => ({ ...each, after: { ...each.after, lease: leases.get(each.after.lease) } });
+  const success = changes.map((each) => toOperation(each.needsOwnLease ? withLease(each) : each));
+  const { succeeded, header } = await call("/v3/kv/txn", { compare, success });
   return succeeded ? header.revision : null;
 }
 

@@ -3,8 +3,9 @@
 import { ask, changeButton } from "../dialog.js";
 import { drawDiff } from "../diff.js";
 import { h, replace } from "../dom.js";
-import { attempt, errorLine } from "../errors.js";
+import { ApiError, attempt, errorLine } from "../errors.js";
 import { readable } from "../readable.js";
+import { isLockKey } from "./leases.js";
 import { drawPreviews } from "./preview.js";
 import { drawValue } from "./value.js";
 
@@ -128,7 +129,11 @@ export class History {
       await this.source.write(this.key, value, revision, ownLease);
       this.onChange();
     };
-    if (revision !== "0" || !lease || (await this.source.isLiving(lease))) return write(lease);
+    if (revision !== "0" || !lease) return write(lease);
+    if (await this.source.isLiving(lease)) {
+      if (isLockKey({ key: this.key, lease })) throw new ApiError("This key would block a lock or an election.");
+      return write(lease);
+    }
     ask({
       title: "Restore this key without its lease?",
       content: [h("p", {}, ABOUT_ENDED_LEASE)],

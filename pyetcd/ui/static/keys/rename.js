@@ -6,12 +6,13 @@ import { ApiError } from "../errors.js";
 import { prefixRange } from "../ranges.js";
 import { isAtomic, readAll } from "./batch.js";
 import { describeChange, openBulkChange } from "./bulk.js";
+import { isLeaseOfCopy, isLockKey } from "./leases.js";
 import { asFolder, fromText, keys, toLabel, toText } from "./names.js";
 import { readFolder } from "./v3.js";
 
 const ABOUT_KEY = "The new key has no history, but the old one keeps its own.";
 const ABOUT_FOLDER = "All keys of the folder get this prefix.";
-const ABOUT_STEPS = " This takes several transactions, so programs can see it half done.";
+const ABOUT_STEPS = "This takes several transactions, so programs can see it half done.";
 
 // The steps are drawn in `place`. `onChange` is called after each change, and `onOpen` with the new name if the
 // user wants to go there.
@@ -50,10 +51,16 @@ async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {
     isFolder ? readFolder(name) : new Map((await readAll([name])).filter(Boolean).map((kv) => ["", kv]));
   const [originals, existing] = await Promise.all([read(key), read(target)]);
   if (!originals.size) throw new ApiError(`${toLabel(key)} no longer exists.`);
+  // Deleting such a key would release the lock while its holder still relies on it.
+  const locks = isMove && isFolder ? [...originals].filter(([, entry]) => isLockKey(entry)) : [];
+  for (const [rest] of locks) originals.delete(rest);
+  if (!originals.size) throw new ApiError("All keys belong to locks or elections, so none can be renamed.");
   const oldNames = new Set([...originals.values()].map((kv) => kv.key));
-  // A copy has the lease of its original, so both expire together.
   const groups = [...originals].map(([rest, entry]) => {
-    const copy = { key: target + rest, before: existing.get(rest) ?? null, after: entry };
+    const before = existing.get(rest) ?? null;
+    const keepsLease = Boolean(isFolder && entry.lease && before?.lease && !isLeaseOfCopy(before.lease));
+    const after = keepsLease ? { ...entry, lease: before.lease } : entry;
+    const copy = { key: target + rest, before, after, keepsLease, needsOwnLease: Boolean(entry.lease) && !keepsLease };
     if (isMove && oldNames.has(copy.key)) {
       throw new ApiError(`${toLabel(copy.key)} would be both an old and a new name. Choose another folder.`);
     }
@@ -66,8 +73,16 @@ async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {
   const links = [h("button", { onclick: () => onOpen(target) }, `Open the new ${isFolder ? "folder" : "key"}`)];
   const verb = `${isMove ? "renamed" : "copied"} to ${toLabel(target)}`;
   const replacing = replaced ? `, replacing ${replaced.toLocaleString("en")}` : "";
+  const [leased, inUse] = ["needsOwnLease", "keepsLease"].map((flag) => groups.filter(([copy]) => copy[flag]).length);
+  const sentences = [
+    `${keys(groups.length)} will be ${verb}${replacing}.`,
+    leased && `${keys(leased)} will get a new lease with the time that is left, which no program renews.`,
+    inUse && `${keys(inUse)} at the target will keep the current lease, which a program may be using.`,
+    locks.length && `${keys(locks.length)} of locks or elections will stay in place.`,
+    !isAtomic(groups) && ABOUT_STEPS,
+  ];
   return {
-    summary: `${keys(groups.length)} will be ${verb}${replacing}.${isAtomic(groups) ? "" : ABOUT_STEPS}`,
+    summary: sentences.filter(Boolean).join(" "),
     changes: groups.flat().map(describeChange),
     action: {
       label: `${isMove ? "Rename" : "Copy"} ${keys(groups.length)}${replacing}`,

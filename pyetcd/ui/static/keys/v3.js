@@ -4,6 +4,7 @@ import { call } from "../api.js";
 import { prefixRange } from "../ranges.js";
 import { moment } from "../time.js";
 import { change, readAll, toEntry } from "./batch.js";
+import { isLockKey, timeLeft } from "./leases.js";
 import { endOfPrefix } from "./names.js";
 
 export const name = "v3";
@@ -132,11 +133,6 @@ export async function read(key, known, signal) {
   return { value, revision, version, ttl: lease && (await timeLeft(lease, signal)) };
 }
 
-async function timeLeft(lease, signal) {
-  const { TTL } = await call("/v3/lease/timetolive", { ID: lease }, { signal });
-  return Number(TTL);
-}
-
 // Returns the versions of a key, the newest first: {revision, isCreation, isDeletion, readAt, origin, before, after}.
 // The last two are previews.
 export async function history(key, signal) {
@@ -216,15 +212,15 @@ export async function restore(keys, revision) {
   return putBack((await readAll(keys, before(revision))).filter(Boolean));
 }
 
-// Recreates the entries that are missing, and returns how many it skipped because their lease is gone. Without a
-// lease, a lock's key would never expire and would block the lock forever.
+// Recreates the entries that are missing, and returns how many it skipped because their lease is gone, or
+// because they would block a lock that their program has already given up.
 async function putBack(entries, onProgress = () => {}) {
   const living = new Map();
   let [done, left] = [0, 0];
   async function* changes() {
     for await (const { key, value, lease } of entries) {
       if (lease && !living.has(lease)) living.set(lease, await isLiving(lease));
-      if (lease && !living.get(lease)) left += 1;
+      if (lease && (!living.get(lease) || isLockKey({ key, lease }))) left += 1;
       else yield [{ key, before: null, after: { value, lease } }];
     }
   }
@@ -238,5 +234,5 @@ export const isLiving = async (lease) => (await timeLeft(lease)) >= 0;
 export function aboutLeft(count) {
   if (!count) return "";
   const keys = count === 1 ? "1 key was" : `${count.toLocaleString("en")} keys were`;
-  return ` ${keys} not restored, because the lease no longer exists.`;
+  return ` ${keys} not restored, because the lease no longer exists or belongs to a lock.`;
 }

@@ -57,21 +57,17 @@ def values(client: Client, prefix: str = "") -> dict[str, bytes]:
     return {kv.key: kv.value for kv in client.get_prefix(prefix).kvs}
 
 
-def test_key_is_copied_and_renamed_with_its_lease(etcd: Server, ctl: Ctl) -> None:
-    with etcd.client.lease() as lease:
-        etcd.client.put("a", "1", lease=lease)
-        assert ctl("cp", "a", "b") == (0, "copied 1 key\n")
-        assert ctl("mv", "a", "c") == (0, "moved 1 key\n")
-        assert [(kv.key, kv.lease) for kv in etcd.client.get_prefix("").kvs] == [
-            ("b", lease.id),
-            ("c", lease.id),
-        ]
-        assert ctl("mv", "b", "c") == (
-            1,
-            'Error: "c" exists already\nto replace existing keys, add --overwrite\n',
-        )
-        assert ctl("mv", "b", "c", "--overwrite") == (0, "moved 1 key\n")
-        assert values(etcd.client) == {"c": b"1"}
+def test_key_is_copied_and_renamed(etcd: Server, ctl: Ctl) -> None:
+    etcd.client.put("a", "1")
+    assert ctl("cp", "a", "b") == (0, "copied 1 key\n")
+    assert ctl("mv", "a", "c") == (0, "moved 1 key\n")
+    assert values(etcd.client) == {"b": b"1", "c": b"1"}
+    assert ctl("mv", "b", "c") == (
+        1,
+        'Error: "c" exists already\nto replace existing keys, add --overwrite\n',
+    )
+    assert ctl("mv", "b", "c", "--overwrite") == (0, "moved 1 key\n")
+    assert values(etcd.client) == {"c": b"1"}
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from pyetcd.testing.gateway import call, enable_auth
+from scripts.harness.processes import wait_for
 from tests.ui.actions import expect_texts, log_in
 from tests.ui.keys import delete, encode, put, put_together
 
@@ -140,3 +141,53 @@ def test_folder_without_readable_reports_pays_nothing_and_shows_no_error(etcd, p
     assert page.get_by_role("button", name="Revert to before").count() == 2 * (not is_forbidden)
     assert 403 not in [response.status for response in responses]
     assert not any("sort_target" in (response.request.post_data or "") for response in responses)
+    if is_forbidden:
+        page.goto(f"{etcd.url}/ui/#/keys/shop/config.workers/")
+        page.get_by_text("Permission denied: this folder has no keys that you may read").wait_for()
+
+
+def parse_discount(keys):
+    return float(keys["discount"])
+
+
+def test_typo_that_is_saved_on_the_page_of_a_key_shows_all_its_workers(etcd, page):
+    write_settings(etcd)
+    inner = etcd.client.settings("shop/config/", parse_discount, report=True)
+    with inner, etcd.client.settings("shop/", dict, report=True):
+        page.goto(f"{etcd.url}/ui/#/keys/shop/config/discount")
+        page.locator(".workers[data-state=accepted]").nth(1).wait_for()
+        page.get_by_role("button", name="Edit").click()
+        page.locator("textarea").fill("3 weeks")
+        page.get_by_role("button", name="Save").click()
+        page.locator(".workers[data-state=rejected]", has_text="of shop/config/").wait_for()
+        page.locator(".workers[data-state=accepted]", has_text="of shop/").wait_for()
+
+
+def test_change_of_an_outer_folder_shows_the_workers_that_it_affects(etcd, page):
+    report(etcd, {"a:1": write_settings(etcd)}, "other.workers/")
+    etcd.client.put("draft/config/discount", "3 weeks")
+    with etcd.client.settings("shop/config/", parse_discount, report=True):
+        wait_for(lambda: etcd.client.get_prefix("shop/config.workers/").kvs, 20, "a report")
+        page.goto(f"{etcd.url}/ui/#/keys/draft/")
+        page.get_by_role("button", name="Copy or rename").click()
+        page.get_by_label("New name").fill("shop/")
+        page.get_by_role("button", name="Preview copy").click()
+        page.get_by_role("button", name="Copy 1 key").click()
+        page.locator(".workers[data-state=rejected]", has_text="of shop/config/").wait_for()
+        page.get_by_role("button", name="Undo").click()
+        page.locator(".workers[data-state=accepted]").wait_for()
+        assert page.locator(".workers").count() == 1
+
+
+def test_revert_of_an_outer_folder_shows_the_workers_inside_it(etcd, page):
+    etcd.client.put("shop/name", "Teapots")
+    etcd.client.put("shop/config/discount", "3 weeks")
+    revision = etcd.client.put("shop/config/discount", "0.1")
+    with etcd.client.settings("shop/config/", parse_discount, report=True):
+        wait_for(lambda: etcd.client.get_prefix("shop/config.workers/").kvs, 20, "a report")
+        page.goto(f"{etcd.url}/ui/#/keys/shop/")
+        page.get_by_role("table", name="Values").wait_for()
+        request = {"key": encode("shop/"), "range_end": encode("shop0"), "revision": revision - 1}
+        revert = "async body => (await import('./api.js')).call('/v3/history/revert', body)"
+        page.evaluate(revert, request)
+        page.locator(".workers[data-state=rejected]", has_text="of shop/config/").wait_for()

@@ -10,15 +10,23 @@ export const setSession = (session) => sessionStorage.setItem(SESSION, JSON.stri
 
 // call("/v3/kv/range", {key: encode("foo")}) returns the parsed response. Throws ApiError. If a login is
 // required, requests with a signal wait for it. All others are user actions and fail if the login dialog is
-// dismissed, so that a change is never applied unexpectedly later.
+// dismissed, so that a change is never applied unexpectedly later. A "written" event announces the ranges of keys
+// that a request may have changed.
 export async function call(path, body = {}, { signal } = {}) {
   const response = await send(path, body, signal);
+  const written = rangesWritten(path, body);
+  if (written.length) dispatchEvent(new CustomEvent("written", { detail: written }));
   try {
     return await response.json();
   } catch (error) {
     if (signal?.aborted) throw error;
     throw new ApiError("The response was cut off. Check whether the member has made your change.", { mayBeApplied: true });
   }
+}
+
+function rangesWritten(path, body) {
+  if (path === "/v3/kv/txn") return body.success.flatMap((each) => each.request_put ?? each.request_delete_range ?? []);
+  return ["/v3/kv/deleterange", "/v3/history/revert"].includes(path) && !body.dry_run ? [body] : [];
 }
 
 // for await (const message of stream("/v3/watch", {create_request: {...}}, {signal})) ...

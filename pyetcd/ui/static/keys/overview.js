@@ -1,5 +1,6 @@
 // The overview of a folder: its values or their sizes, its recent changes, and actions on all of its keys.
 
+import { caller } from "../caller.js";
 import { ask, changeButton, choice, confirmDeletion, dangerButton } from "../dialog.js";
 import { h, replace, saveFile } from "../dom.js";
 import { attempt, errorLine } from "../errors.js";
@@ -19,11 +20,13 @@ import { aboutLeft } from "./v3.js";
 const ABOUT_HIDDEN =
   " Keys whose names begin with an underscore are hidden: they are deleted too, and Undo does not restore them.";
 
+const ABOUT_DENIED = "Permission denied: this folder has no keys that you may read.";
 const ABOUT_SIZES = "Sizes are memory use: the name and current value of each key, plus 200 bytes of overhead.";
 
 // Shows a folder, where "" means all keys. `onOpen(child)` is called when a child is chosen, and `onChange` after
-// each change by the user. With `showsSizes`, it starts with the sizes instead of the values.
-export function showFolder(root, { source, folder, showsSizes = !folder, signal, onOpen, onChange }) {
+// each change by the user. With `showsSizes`, it starts with the sizes instead of the values. `workers` is from
+// affected.js, or null for v2 keys.
+export function showFolder(root, { source, folder, showsSizes = !folder, workers, signal, onOpen, onChange }) {
   const [problem, undoProblem] = [errorLine(), errorLine()];
   const facts = h("p", { className: "muted small", role: "status" }, "Measuring …");
   const bulk = h("div", { className: "content" });
@@ -48,7 +51,7 @@ export function showFolder(root, { source, folder, showsSizes = !folder, signal,
   if (source.history && folder) past.push(drawComparison({ folder, signal }));
   const header = h("header", {}, drawTitle(title), buttons);
   const about = h("div", { className: "row facts" }, facts, toggle);
-  root.replaceChildren(header, problem, undoProblem, about, bulk, values, largest, ...past);
+  root.replaceChildren(header, problem, undoProblem, about, bulk, workers?.element ?? "", values, largest, ...past);
   let usage;
   let measuring;
   choose(showsSizes);
@@ -60,7 +63,7 @@ export function showFolder(root, { source, folder, showsSizes = !folder, signal,
     largest.hidden = !sizes;
     leaveValues?.abort();
     leaveValues = new AbortController();
-    const options = { source, folder, signal: AbortSignal.any([signal, leaveValues.signal]), onOpen };
+    const options = { source, folder, workers, signal: AbortSignal.any([signal, leaveValues.signal]), onOpen };
     const parts = sizes ? [] : [drawTable(options)];
     if (!sizes && source.history) parts.push(drawRecent({ ...options, onChange: afterChange }));
     values.replaceChildren(...parts.map(({ element }) => element));
@@ -75,7 +78,7 @@ export function showFolder(root, { source, folder, showsSizes = !folder, signal,
     let wasEmpty;
     const draw = (measured) => {
       usage = measured;
-      facts.textContent = (usage.count ? describe(usage) : "There are no keys here.") + note;
+      facts.textContent = (usage.count ? describe(usage) : whyEmpty(source, folder)) + note;
       // Keep the buttons if possible, because the user may be choosing a file to import.
       if (wasEmpty !== !usage.count) drawButtons();
       wasEmpty = !usage.count;
@@ -163,5 +166,9 @@ export function askToExport(source, folder, count, signal) {
     },
   });
 }
+
+// A member counts only the keys that the user may read.
+const whyEmpty = (source, folder) =>
+  !source.history || caller.mayRead(folder, true) ? "There are no keys here." : ABOUT_DENIED;
 
 const describe = ({ count, size }) => `${keys(count)} · ${bytes(size)}`;

@@ -16,8 +16,8 @@ const ABOUT_DELETION = "You can restore it until its history is compacted.";
 const ABOUT_V2_DELETION = "The v2 API keeps no history, so it cannot be restored.";
 
 // Shows a key until `signal` aborts. `onChange` is called after each change by the user, and `onRename` with
-// the name of a copy.
-export function showKey(root, { source, key, signal, onChange, onRename }) {
+// the name of a copy. `workers` is from affected.js, or null for a v2 key.
+export function showKey(root, { source, key, workers, signal, onChange, onRename }) {
   let state = { entry: null, versions: null };
   let isEditing = false;
   const facts = h("p", { className: "muted small facts" });
@@ -27,7 +27,7 @@ export function showKey(root, { source, key, signal, onChange, onRename }) {
   const bulk = h("div", { className: "content" });
   const history = new History({ source, key, signal, onChange: afterChange });
   const header = h("header", {}, drawTitle(toText(key)), buttons);
-  root.replaceChildren(header, facts, note, bulk, content);
+  root.replaceChildren(header, facts, workers?.element ?? "", note, bulk, content);
 
   async function read() {
     const entry = await source.read(key, state.entry, signal);

@@ -6,36 +6,54 @@
 import { call, decode } from "../api.js";
 import { caller } from "../caller.js";
 import { prefixRange } from "../ranges.js";
-import { fromText, reveal, toLabel } from "./names.js";
+import { endOfPrefix, fromText, reveal, toLabel } from "./names.js";
 
-// How many folders are searched for reports: the open one, and the nearest ones that contain it
-const SEARCHED_FOLDERS = 4;
+// How many of the folders that contain a key are searched for reports, starting with the nearest
+const SEARCHED_FOLDERS = 8;
+// How many folders with reports a change can add to a page
+const MAX_CHANGED_FOLDERS = 20;
+const REPORTS = ".workers/";
 const MAX_REPORTS = 10_000;
 // The length in base64 characters beyond which a value is not a report
 const MAX_REPORT_CHARACTERS = 50_000;
 const MAX_FIELDS = 10;
 const MAX_TEXT = 200;
 
-// Returns {state, ...} for the nearest folder that has reports, or null. `known` is the previous result. The state is:
+// Returns the folders that contain a key or a folder, including that folder itself. The nearest comes last.
+export const enclosingFolders = (path) =>
+  [...path.matchAll(/\//g)].map(({ index }) => path.slice(0, index + 1)).slice(-SEARCHED_FOLDERS);
+
+// Returns the folders that may have reports, and overlap with one of the ranges {key, range_end} of a request.
+export async function findFolders(written, signal) {
+  if (!written.length) return [];
+  const ranges = written.map(({ key = "", range_end: end }) => [atob(key), end ? atob(end) : `${atob(key)}\0`]);
+  const folders = new Set(enclosingFolders(ranges[0][0]));
+  // A single key is only in the folders that its name shows, which saves a scan of all keys.
+  if (written.length > 1 || written[0].range_end) {
+    const { kvs } = await call("/ui/keys/search", { text: btoa(REPORTS) }, { signal });
+    for (const key of (kvs ?? []).map((kv) => atob(kv.key)).filter((name) => name.includes(REPORTS))) {
+      folders.add(`${key.slice(0, key.lastIndexOf(REPORTS))}/`);
+    }
+  }
+  const overlaps = (folder) => ranges.some(([start, end]) => start < endOfPrefix(folder) && (end === "\0" || folder < end));
+  return [...folders].filter(overlaps).slice(0, MAX_CHANGED_FOLDERS);
+}
+
+// Returns {state, ...} for a folder, or null if it has no reports.
+// `known` is the previous result. The state is:
 //   prefix, revision   the settings
 //   total, using       the number of all workers, and of those that use these settings
 //   rejections         [{error, fields: [{name, kind}], moreFields, workers}]
 //   behind, unreadable the other workers, each of which is {name, revision}
 //   isComplete         false if there were too many reports to read
-export async function readWorkers(folder, known, signal) {
-  const range = (prefix, options) =>
-    call("/v3/kv/range", { ...prefixRange(prefix), serializable: true, ...options }, { signal });
+export async function readWorkers(prefix, known, signal) {
+  const range = (folder, options) =>
+    call("/v3/kv/range", { ...prefixRange(folder), serializable: true, ...options }, { signal });
   // Don't even ask without permission, because each denial is recorded in the audit log.
-  const prefixes = [...folder.matchAll(/\//g)]
-    .map(({ index }) => folder.slice(0, index + 1))
-    .slice(-SEARCHED_FOLDERS)
-    .filter((prefix) => caller.mayRead(prefix, true) && caller.mayRead(reportsOf(prefix), true));
+  if (!caller.mayRead(prefix, true) || !caller.mayRead(reportsOf(prefix), true)) return null;
   try {
-    const list = (prefix) => range(reportsOf(prefix), { keys_only: true, limit: MAX_REPORTS });
-    const listings = await Promise.all(prefixes.map(list));
-    const at = listings.findLastIndex(({ kvs }) => leased(kvs).length);
-    if (at < 0) return null;
-    const [prefix, { kvs, more }] = [prefixes[at], listings[at]];
+    const { kvs, more } = await range(reportsOf(prefix), { keys_only: true, limit: MAX_REPORTS });
+    if (!leased(kvs).length) return null;
     // The values are only read again if a report has been written or removed.
     const version = leased(kvs).map(({ key, mod_revision: revision }) => key + revision).join();
     const readReports = async () => leased((await range(reportsOf(prefix), { limit: MAX_REPORTS })).kvs).map(parse);
@@ -57,7 +75,7 @@ export async function readWorkers(folder, known, signal) {
   }
 }
 
-const reportsOf = (prefix) => `${prefix.slice(0, -1)}.workers/`;
+const reportsOf = (prefix) => `${prefix.slice(0, -1)}${REPORTS}`;
 const leased = (kvs = []) => kvs.filter(({ lease }) => lease);
 // A key is named HOST:PID:TOKEN.
 const nameOf = (name) => toLabel(name.replace(/:[^:]*$/, "").slice(0, MAX_TEXT)) || "(no name)";

@@ -1,36 +1,30 @@
-// The keys of a folder with their values and last changes, below the state of the workers that use them.
+// The keys of a folder with their values and last changes, and what the workers have rejected.
 
 import { h, replace } from "../dom.js";
 import { follow } from "../follow.js";
 import { keys, toLabel } from "./names.js";
 import { drawPreview } from "./preview.js";
-import { readWorkers } from "./reports.js";
-import { drawWorkers } from "./workers.js";
 
 // Few rows at first, so that the recent changes below them are within reach
 const [FIRST_ROWS, MORE_ROWS] = [30, 200];
 const ABOUT_OLD_MEMBER = "This member runs an earlier release, which does not list values. Open a key to see its value.";
 
-// Returns {element, refresh}. `onOpen(row)` is called when a key or a subfolder is chosen.
-export function drawTable({ source, folder, signal, onOpen }) {
+// Returns {element, refresh}. `onOpen(row)` is called when a key or a subfolder is chosen. `workers` is from affected.js.
+export function drawTable({ source, folder, workers, signal, onOpen }) {
   let limit = FIRST_ROWS;
   // The rendered rows, keyed by their content. Reusing them keeps the selected text and the focus.
   let drawn = new Map();
-  const workersPlace = h("div", { className: "content" });
   const body = h("tbody");
   const titles = ["Name", "Value", "Last change"].map((title) => h("th", { scope: "col" }, title));
   const table = h("table", { className: "values", "aria-label": "Values", hidden: true });
   table.append(h("thead", {}, h("tr", {}, ...titles)), body);
   const note = h("p", { className: "muted small", hidden: true }, ABOUT_OLD_MEMBER);
   const more = h("button", { className: "link small", hidden: true, onclick: showMore }, "Show more keys");
-  const element = h("div", { className: "content" }, workersPlace, table, note, more);
-  let shownWorkers;
+  const element = h("div", { className: "content" }, table, note, more);
 
   async function read(previous) {
     if (document.hidden && previous) return previous;
-    const workers = source.history ? readWorkers(folder, previous?.workers, signal) : null;
-    const [page, found] = await Promise.all([readRows(), workers]);
-    return { ...page, limit, workers: found };
+    return { ...(await readRows()), limit, states: workers?.states ?? [] };
   }
 
   async function readRows() {
@@ -44,12 +38,9 @@ export function drawTable({ source, folder, signal, onOpen }) {
     return { rows, hasMore: Boolean(start) };
   }
 
-  function draw({ rows, hasMore, workers }) {
-    const state = JSON.stringify(workers?.state);
-    if (state !== shownWorkers) drawWorkers(workersPlace, workers?.state, folder);
-    shownWorkers = state;
+  function draw({ rows, hasMore, states }) {
     const shown = rows
-      .map((row) => ({ ...row, problems: problemsOf(row.key, workers?.state) }))
+      .map((row) => ({ ...row, problems: problemsOf(row.key, states) }))
       .filter(({ problems }, at) => at < limit || problems.length);
     const known = drawn;
     drawn = new Map(shown.map((row) => [JSON.stringify(row), known.get(JSON.stringify(row)) ?? drawRow(row)]));
@@ -80,17 +71,16 @@ export function drawTable({ source, folder, signal, onOpen }) {
   }
 
   const refresh = follow(element, { read, draw, seconds: 1, signal });
+  if (workers) workers.onChange = refresh;
   return { element, refresh };
 }
 
 // Returns the kinds of error that concern a row. A field can be a whole subfolder, or a part of a key's value.
-function problemsOf(key, state) {
-  if (!state) return [];
+function problemsOf(key, states) {
   const path = key.endsWith("/") ? key : `${key}/`;
-  const concerns = ({ name }) => {
-    const field = `${state.prefix}${name}/`;
-    return name !== "" && (field.startsWith(path) || path.startsWith(field));
-  };
-  const fields = state.rejections.flatMap((rejection) => rejection.fields).filter(concerns);
-  return [...new Set(fields.map(({ kind }) => kind))];
+  const concerning = ({ prefix, rejections }) =>
+    rejections
+      .flatMap((rejection) => rejection.fields)
+      .filter(({ name }) => name !== "" && (`${prefix}${name}/`.startsWith(path) || path.startsWith(`${prefix}${name}/`)));
+  return [...new Set(states.flatMap(concerning).map(({ kind }) => kind))];
 }

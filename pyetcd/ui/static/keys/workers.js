@@ -1,6 +1,6 @@
 // Shows whether the workers of an application use the settings in a folder.
 
-import { h, replace } from "../dom.js";
+import { h } from "../dom.js";
 import { toLabel } from "./names.js";
 
 const NAMED_WORKERS = 6;
@@ -10,11 +10,10 @@ const SHOWN_REJECTIONS = 5;
 const number = (count) => count.toLocaleString("en");
 const workers = (count) => (count === 1 ? "1 worker" : `${number(count)} workers`);
 
-// Draws a state from reports.js, or nothing if there is none.
-export function drawWorkers(place, state, folder) {
-  if (!state) return replace(place);
+// Draws a state from reports.js, for the page of the key or folder `path`.
+export function drawWorkers(state, path) {
   const { prefix, revision, total, using, rejections, behind, unreadable, isComplete } = state;
-  const of = prefix === folder ? "" : ` of ${toLabel(prefix)}`;
+  const of = prefix === path ? "" : ` of ${toLabel(prefix)}`;
   const summary = `${number(using)} of ${workers(total)} ${total === 1 ? "uses" : "use"} revision ${revision}${of}`;
   const others = rejections.slice(SHOWN_REJECTIONS).flatMap((rejection) => rejection.workers);
   const groups = [
@@ -29,14 +28,13 @@ export function drawWorkers(place, state, folder) {
       h("li", { "data-outcome": outcome }, h("p", {}, `${workers(members.length)} ${text}`), drawNames(members)),
     );
   const outcome = rejections.length ? "rejected" : using === total && isComplete ? "accepted" : "waiting";
-  const section = h(
+  return h(
     "section",
     { className: "workers", "aria-label": "Workers", "data-state": outcome },
     h("p", { className: "summary", role: "status" }, summary),
     isComplete ? "" : h("p", { className: "small" }, "There are more reports than this page reads."),
     items.length ? h("ul", {}, ...items) : "",
   );
-  replace(place, section);
 }
 
 function reasonOf({ error, fields, moreFields }) {

@@ -5,6 +5,7 @@ import { changeButton } from "../dialog.js";
 import { h } from "../dom.js";
 import { attempt, errorLine, ignoreApiError } from "../errors.js";
 import { follow } from "../follow.js";
+import { AffectedWorkers } from "../keys/affected.js";
 import { showEditor } from "../keys/editor.js";
 import { Finder } from "../keys/finder.js";
 import { importButton } from "../keys/import.js";
@@ -105,7 +106,9 @@ export async function show(root, { path: whole, signal }) {
   function draw({ source, key, isFolder = false, showsSizes }) {
     tree.select(source, key);
     showAccess({ source, key, isFolder });
-    const options = { source, signal: leaveKey(), onChange: update };
+    const end = leaveKey();
+    const workers = source === v3 ? new AffectedWorkers(key, end) : null;
+    const options = { source, workers, signal: end, onChange: update };
     const openChild = (child) => {
       open({ source, ...child });
       update();
@@ -166,7 +169,8 @@ export async function show(root, { path: whole, signal }) {
       save.hidden = usage.hidden = isEmpty;
     };
     updateHelp();
-    detail.replaceChildren(about, h("div", { className: "row" }, button, load, save, usage), problem, imported);
+    const actions = h("div", { className: "row" }, button, load, save, usage);
+    detail.replaceChildren(about, actions, problem, imported, new AffectedWorkers("", leaveKey()).element);
   }
 
   // Closes the view of the previous key, and returns the signal for the next one.

@@ -48,6 +48,8 @@ class States:
     workers: list[Worker]
     # How many others were behind, and have stopped reporting during a wait
     vanished: int = 0
+    # Whether some of the current workers have already moved on from `revision`
+    has_later: bool = False
 
     def count(self, state: State) -> int:
         return sum(worker.state is state for worker in self.workers)
@@ -66,7 +68,8 @@ class States:
             ]
         using, total = self.count(State.CURRENT), len(self.workers)
         others = f"; {self.vanished} more stopped reporting" * bool(self.vanished)
-        summary = f"{using} of {total} workers use revision {self.revision}{others}"
+        later = " or a later one" if self.has_later else ""
+        summary = f"{using} of {total} workers use revision {self.revision}{later}{others}"
         return [summary, *self._problems()]
 
     def _problems(self) -> Iterator[str]:
@@ -108,7 +111,9 @@ async def read_states(cluster: ClusterClient, folder: bytes, since: int = 0) -> 
         raise failure(error, hint=hint) from error
     settings, listed = (part.response_range or rpc.RangeResponse() for part in response.responses)
     stored = Version(settings.kvs[0].mod_revision if settings.kvs else 0, settings.count)
-    revision, workers = max(stored.revision, since), []
+    newest_revision, workers = max(stored.revision, since), []
+    # The revision that each worker has received, if someone has changed the settings after it
+    superseded: dict[bytes, int] = {}
     for kv in listed.kvs:
         if not kv.lease:  # No worker would ever remove it.
             continue
@@ -121,12 +126,28 @@ async def read_states(cluster: ClusterClient, folder: bytes, since: int = 0) -> 
         is_possible = received.revision < kv.mod_revision
         if is_possible and (received.includes(stored) or 0 < since <= received.revision):
             # After a deletion, only the workers know the revision of the last change.
-            revision = max(revision, received.revision)
+            newest_revision = max(newest_revision, received.revision)
+            if not received.includes(stored):
+                superseded[kv.key] = received.revision
             state = State.CURRENT if reason is None else State.REJECTED
         else:
             state, reason = State.BEHIND, None
         workers.append(Worker(kv.key, name, state, report.used.revision, reason))
-    return States(folder, revision, stored.keys, workers)
+    revisions = {worker.key: superseded.get(worker.key, newest_revision) for worker in workers}
+    accepted, rejected = (
+        [revisions[worker.key] for worker in workers if worker.state is state]
+        for state in (State.CURRENT, State.REJECTED)
+    )
+    # Name the newest revision that was rejected, or else the oldest that was accepted.
+    revision = max(rejected, default=min(accepted, default=since or newest_revision))
+    workers = [
+        worker._replace(state=State.BEHIND)
+        if worker.state is State.CURRENT and revisions[worker.key] < revision
+        else worker
+        for worker in workers
+    ]
+    has_later = max(accepted, default=0) > revision
+    return States(folder, revision, stored.keys, workers, has_later=has_later)
 
 
 async def wait_for_workers(

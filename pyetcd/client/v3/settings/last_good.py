@@ -59,6 +59,8 @@ class LastGood(Generic[Parsed]):
         self._parse = parse
         self._is_nested = nested
         self._offered: dict[str, str] | None = None
+        # The keys that `_warn_of_false` has named
+        self._named: set[str] = set()
 
     def offer(self, snapshot: Snapshot) -> None:
         """Use and save the cluster's keys, or else set `rejection`."""
@@ -121,14 +123,33 @@ class LastGood(Generic[Parsed]):
             )
             rejection.__cause__, rejection._reason = error, reason
             return rejection
+        if self._parse is dict:
+            self._warn_of_false(snapshot.values)
         self.value, self.snapshot = value, snapshot
         return None
+
+    def _warn_of_false(self, values: dict[str, str]) -> None:
+        names = {name for name, value in values.items() if value.lower() == "false"} - self._named
+        if names:
+            self._named |= names
+            log.warning(
+                "the settings under %r have the string 'false', which Python treats as true, in %s;"
+                " instead of dict, pass a function that converts it, such as a pydantic model's"
+                " model_validate",
+                self.prefix,
+                _list_keys(names),
+            )
 
     def _hint(self, values: dict[str, str]) -> str:
         if not values:
             return "; the prefix has no keys"
         good = values if self.snapshot is None else self.snapshot.values
-        keys = sorted({repr(key) for key, _ in values.items() ^ good.items()})
-        if len(keys) > _MAX_NAMED_KEYS:
-            keys[_MAX_NAMED_KEYS:] = ["..."]
-        return f"; changed keys: {', '.join(keys)}" if keys else ""
+        keys = {key for key, _ in values.items() ^ good.items()}
+        return f"; changed keys: {_list_keys(keys)}" if keys else ""
+
+
+def _list_keys(keys: set[str]) -> str:
+    listed = sorted(map(repr, keys))
+    if len(listed) > _MAX_NAMED_KEYS:
+        listed[_MAX_NAMED_KEYS:] = ["..."]
+    return ", ".join(listed)

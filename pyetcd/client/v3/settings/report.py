@@ -6,10 +6,12 @@ them, and so do other releases.
 """
 
 import json
+import re
 from typing import Any, Final, NamedTuple
 
 # The most fields that a report or a message names
 MAX_FIELDS: Final = 10
+_REPORT_KEY: Final = re.compile(r"\.workers/[^/]*:[0-9]+:[^/:]+\Z")
 
 
 class Version(NamedTuple):
@@ -61,7 +63,7 @@ class Report(NamedTuple):
         return json.dumps(content).encode()
 
     @classmethod
-    def decode(cls, value: bytes) -> "Report | None":
+    def decode(cls, value: bytes | str) -> "Report | None":
         """Return the report in a key's value, or None if the value is something else."""
         try:
             content = json.loads(value)
@@ -81,6 +83,11 @@ def reports_prefix(prefix: str) -> str:
     if not prefix.endswith("/"):
         raise ValueError(f"reports require a prefix that ends with a slash, not {prefix!r}")
     return f"{prefix[:-1]}.workers/"
+
+
+def is_report(key: str, value: str) -> bool:
+    """Return whether a key is a report. Leases do not tell, since a mirror's copies have none."""
+    return bool(_REPORT_KEY.search(key) and Report.decode(value))
 
 
 def _version(content: Any) -> Version:

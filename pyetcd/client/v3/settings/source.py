@@ -9,7 +9,7 @@ from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import Attempt, ClientError, Closed, Unavailable
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.mirror import Mirror
-from pyetcd.client.v3.settings.report import Version
+from pyetcd.client.v3.settings.report import Version, is_report
 from pyetcd.client.v3.settings.snapshot import Snapshot
 from pyetcd.client.v3.wire import decoded, encoded
 
@@ -55,10 +55,15 @@ class Source:
             decoded(encoded(key).removeprefix(self._prefix)): decoded(kv.value)
             for key, kv in sorted(self.mirror.kvs.items())
         }
+        # The reports on an inner folder are inside this one.
+        values = {name: value for name, value in values.items() if not is_report(name, value)}
         return Snapshot(values, self._revision, self.mirror.loaded_at, self._received_at)
 
     def identify(self) -> Version:
-        """Identify the keys by their last change, which is the same for all workers."""
+        """Identify the keys by their last change, which is the same for all workers.
+
+        This includes the reports on inner folders, because readers compare it with all stored keys.
+        """
         kvs = self.mirror.kvs.values()
         written = max((kv.mod_revision for kv in kvs), default=0)
         # A restore can take the revision back without any event.

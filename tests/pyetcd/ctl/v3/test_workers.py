@@ -17,6 +17,7 @@ from pyetcd.ctl.main import run
 from pyetcd.ctl.v3 import worker_states
 from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.testing import Server
+from scripts.harness.processes import wait_for
 from tests.pyetcd.client.v3.servers import command_of
 
 REASON = Reason("ValidationError", (Field("rate", "float_parsing"), Field("db/host", "missing")))
@@ -189,6 +190,61 @@ def test_later_change_matters_only_if_it_overwrites_the_file(etcd, report, load,
     result = load("2", interfere)
     assert result[0] == status
     assert ('another client has changed "app/rate"' in result[2]) == bool(status)
+
+
+@pytest.mark.parametrize("other", [None, "accepts", "rejects"])
+def test_import_names_only_a_revision_that_the_workers_use(etcd, report, load, other):
+    report("a:1", etcd.client.put("app/rate", "1"))
+
+    def interfere() -> None:
+        report("a:1", written(etcd))
+        later = etcd.client.put("app/typo", "")
+        if other == "accepts":
+            report("b:2", later, keys=2)
+        elif other == "rejects":
+            report("b:2", written(etcd), keys=2, rejected=later)
+
+    status, out, err = load("2", interfere)
+    own, later = written(etcd), etcd.client.get("app/typo").mod_revision
+    summary = {
+        None: f"1 of 1 workers use revision {own}\n",
+        "accepts": f"2 of 2 workers use revision {own} or a later one\n",
+        "rejects": f"0 of 2 workers use revision {later}\n",
+    }
+    assert summary[other] in out + err
+    assert status == int(other == "rejects")
+
+
+def test_large_import_is_not_confirmed_by_a_worker_that_has_only_its_first_transaction(
+    etcd, ctl, report, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 1)
+    (file := tmp_path / "app.toml").write_text("rate = 2\nsize = 3")
+
+    def confirm_the_first_and_wait(*arguments):
+        assert written(etcd) < etcd.client.get("app/size").mod_revision
+        report("a:1", written(etcd))
+        return worker_states.wait_for_workers(*arguments)
+
+    monkeypatch.setattr("pyetcd.ctl.key_import.wait_for_workers", confirm_the_first_and_wait)
+    status, _, err = ctl("import", str(file), "--prefix=app/", "--wait", "--wait-timeout=1ms")
+    assert status == 1
+    assert "1 worker gave no confirmation" in err
+
+
+@pytest.mark.slow
+def test_reports_on_an_inner_folder_are_not_settings_of_the_outer_one(etcd, ctl):
+    client = etcd.client
+    client.put("services/orders/port", "80")
+    client.put("services/pool.workers/web:80:http", "up", ttl_seconds=600)
+    client.put("services/mirrored.workers/a:1:0badcafe", Report(Version(1, 1)).encode())
+    with client.settings("services/orders/", dict, report=True):
+        wait_for(lambda: ctl("workers", "services/orders/")[0] == 0, 20, "the inner report")
+        with client.settings("services/", dict, report=True) as outer:
+            assert outer.value == {"orders/port": "80", "pool.workers/web:80:http": "up"}
+            wait_for(lambda: ctl("workers", "services/")[0] == 0, 20, "the outer report")
+        with client.settings("services/orders.workers/", dict) as monitor:
+            assert len(monitor.value) == 1
 
 
 @pytest.mark.parametrize("failures", [3, 1000])

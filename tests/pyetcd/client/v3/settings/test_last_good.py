@@ -80,3 +80,21 @@ def test_keys_that_are_rejected_again_reach_neither_the_value_nor_the_file(file)
         good.offer(snapshot(rate, revision))
     assert (good.value, file.load().values) == (1, {"rate": "1"})
     assert good.rejection is not None
+
+
+@pytest.mark.parametrize("nested", [False, True])
+def test_dict_gets_one_warning_for_each_key_that_is_false(caplog, nested):
+    good = LastGood("app/", dict, None, nested=nested)
+    values = {"debug": "false", "tls": "true", "country": "no"}
+    for change in ({}, {"tls": "true!"}, {"db/echo": "False"}):
+        good.offer(Snapshot(values | change, 1, 0, 0))
+    first, second = caplog.messages
+    assert "in 'debug';" in first
+    assert "in 'db/echo';" in second
+    assert good.value["debug"] == "false"
+
+
+def test_function_of_the_program_gets_no_warning_about_false(caplog):
+    good = LastGood("app/", lambda keys: keys["rate"] == "true", None)
+    good.offer(snapshot("false", 1))
+    assert (good.value, caplog.messages) == (False, [])

@@ -153,6 +153,13 @@ def without_credentials(text: str) -> str:
     return _CREDENTIALS.sub("//", text)
 
 
+def endpoint_without_credentials(endpoint: str) -> str:
+    """Remove the user name and the password from one endpoint, which may lack its scheme."""
+    if "//" in endpoint:
+        return without_credentials(endpoint)
+    return without_credentials(f"//{endpoint}").removeprefix("//")
+
+
 def _canonical(text: str, allow_unix: bool) -> str:
     if text.startswith(":"):
         raise UrlError(f"parse {text}: missing protocol scheme")

@@ -45,6 +45,7 @@ async def add(client: Client, argument: str) -> None:
 @client_command("<user>", _WRONG_NAME)
 async def get(client: Client, name: str) -> None:
     """Print a user's roles."""
+    await _check_name(client, name)
     found = await client.auth.user(name)
     click.echo(f"User: {found.name}")
     # Print an extra space for each role, as etcdctl does, since scripts may rely on its format.
@@ -63,6 +64,7 @@ async def list_(client: Client) -> None:
 @client_command("<user>", _WRONG_NAME)
 async def remove(client: Client, name: str) -> None:
     """Delete a user."""
+    await _check_name(client, name)
     await client.auth.remove_user(name)
     click.echo(f"User {name} removed")
 
@@ -71,9 +73,16 @@ async def remove(client: Client, name: str) -> None:
 @client_command("<user>", _WRONG_NAME, limited=False)
 async def passwd(client: Client, name: str) -> None:
     """Change a user's password."""
+    await _check_name(client, name)
     await client.auth.user(name)
     await client.auth.set_password(name, ask_password("New password: "))
     click.echo("Password updated")
+
+
+async def _check_name(client: Client, name: str) -> None:
+    """Raise an error if a name may be NAME:PASSWORD, which a request would put in the audit log."""
+    if ":" in name and name not in await client.auth.users():
+        raise refuse("User does not exist; pass only its name, without a colon and a password")
 
 
 def _add_command(name: str, text: str) -> None:
@@ -88,6 +97,7 @@ def _add_command(name: str, text: str) -> None:
         user_name = only(args, _WRONG_NAME)
 
         async def action(client: Client) -> None:
+            await _check_name(client, user_name)
             if name == "grant":
                 for role in roles:
                     # Check that the role exists; otherwise `user get` would fail after the grant.

@@ -1,24 +1,26 @@
 """The `auth`, `user` and `role` commands."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
 import click
 
 from pyetcd.client.endpoints import Credentials
-from pyetcd.client.errors import ClientError, Refused
+from pyetcd.client.errors import ClientError, PermissionDenied, Refused
 from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.client.v3.wire import prefix_end
 from pyetcd.ctl.grammar import GoGroup, arguments, string, switch
 from pyetcd.ctl.settings import Settings, ask_password, pass_settings, read_line
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.command import cluster_command
-from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, with_cluster
 from pyetcd.ctl.v3.keys import FROM_KEY, PREFIX
 from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.output import Plain, field_text, header_fields, quoted, range_text, show, text
 from pyetcd.protocol.messages import Message, auth_service
 from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
+from pyetcd.protocol.messages.browse import CallerRequest, CallerResponse
 from pyetcd.protocol.open_access import V2_IS_OPEN, V2_ROOT_IS_SEPARATE
 
 _INTERACTIVE: Final = click.option(
@@ -132,6 +134,8 @@ def add_user(
 @pass_settings
 def passwd(settings: Settings, name: str, interactive: bool) -> None:
     """Change a user's password."""
+    if ":" in name:  # before the prompt, which shows the name
+        with_cluster(settings, lambda cluster: _check_name(cluster, name))
     password = _new_password(name, interactive)
     request = auth_service.AuthUserChangePasswordRequest(name, password)
 
@@ -141,6 +145,25 @@ def passwd(settings: Settings, name: str, interactive: bool) -> None:
             click.echo(f"Warning: {V2_ROOT_IS_SEPARATE}", err=True)
 
     with_cluster(settings, change)
+
+
+async def _check_name(cluster: ClusterClient, name: str) -> None:
+    """Raise an error if a name may be NAME:PASSWORD, which a request would put in the audit log."""
+    if ":" not in name:
+        return
+    try:
+        users = (await cluster.execute(auth_service.AuthUserListRequest())).users
+    except PermissionDenied:
+        # Users other than root may name only themselves.
+        if cluster.settings.password and name == cluster.settings.user:
+            return
+        with suppress(ClientError):
+            if name == (await cluster.call(CallerRequest(), CallerResponse)).user:
+                return
+        raise
+    if name not in users:
+        hint = "pass only the user's name, without a colon and a password"
+        raise failure("etcdserver: user name not found", hint=hint)
 
 
 async def _v2_rejects(cluster: ClusterClient, user: Credentials) -> bool:
@@ -174,6 +197,7 @@ def _new_password(name: str, interactive: bool) -> str:
 @cluster_command("<user>", "user get command requires user name as its argument")
 async def get_user(cluster: ClusterClient, user_name: str, detail: bool) -> None:
     """Print the roles of a user."""
+    await _check_name(cluster, user_name)
     answer = await cluster.execute(auth_service.AuthUserGetRequest(user_name))
     lines = [f"User: {user_name}"]
     if not detail:
@@ -196,6 +220,7 @@ async def list_users(cluster: ClusterClient) -> None:
 @cluster_command("<user>", "user delete command requires user name as its argument")
 async def delete_user(cluster: ClusterClient, user_name: str) -> None:
     """Delete a user."""
+    await _check_name(cluster, user_name)
     request = auth_service.AuthUserDeleteRequest(user_name)
     await _change(cluster, request, f"User {user_name} deleted")
 
@@ -206,6 +231,7 @@ async def delete_user(cluster: ClusterClient, user_name: str) -> None:
 )
 async def grant_role(cluster: ClusterClient, user_name: str, role_name: str) -> None:
     """Grant a role to a user."""
+    await _check_name(cluster, user_name)
     request = auth_service.AuthUserGrantRoleRequest(user_name, role_name)
     await _change(cluster, request, f"Role {role_name} is granted to user {user_name}")
 
@@ -216,6 +242,7 @@ async def grant_role(cluster: ClusterClient, user_name: str, role_name: str) -> 
 )
 async def revoke_role(cluster: ClusterClient, user_name: str, role_name: str) -> None:
     """Revoke a role from a user."""
+    await _check_name(cluster, user_name)
     request = auth_service.AuthUserRevokeRoleRequest(user_name, role_name)
     await _change(cluster, request, f"Role {role_name} is revoked from user {user_name}")
 

@@ -15,6 +15,7 @@ import click
 
 from pyetcd.base.parsers.go_duration import to_text
 from pyetcd.base.parsers.sizes import size_text
+from pyetcd.base.parsers.urls import endpoint_without_credentials
 from pyetcd.client.errors import ClientError, PermissionDenied
 from pyetcd.client.exchange import complete
 from pyetcd.client.request import EndpointRequest
@@ -324,7 +325,9 @@ def _ask(settings: Settings, target: _Target, user: tuple[str, str], action: Act
         response, problem = complete(act()), ""
     except (ClientError, TimeoutError) as error:
         response, problem = None, describe(error)
-    return Reply(url, response, problem, to_text(time.monotonic_ns() - start))
+    return Reply(
+        endpoint_without_credentials(url), response, problem, to_text(time.monotonic_ns() - start)
+    )
 
 
 async def _require_member(client: ClusterClient, target: _Target) -> None:

@@ -8,7 +8,6 @@ from typing import Any, Final
 import click
 
 from pyetcd.base.parsers.plain_text import plain_text
-from pyetcd.base.parsers.urls import without_credentials
 from pyetcd.client.errors import NO_QUORUM, NotEtcd, Symptom, Unavailable
 from pyetcd.client.reasons import closed
 from pyetcd.client.request import path_hint
@@ -152,7 +151,7 @@ def _combined_verdict(settings: Settings) -> dict[str, Any]:
     if reasons:
         verdict["endpoint_errors"] = [
             {
-                "endpoint": without_credentials(url),
+                "endpoint": url,
                 "error": plain_text(_own_error(reason), _MAX_ERROR_LENGTH),
             }
             for url, reason in reasons.items()

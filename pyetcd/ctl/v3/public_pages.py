@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
+from pyetcd.base.parsers.urls import endpoint_without_credentials
 from pyetcd.client.errors import ClientError, NotEtcd
 from pyetcd.client.exchange import complete
 from pyetcd.client.request import Answer, EndpointRequest
@@ -37,7 +38,8 @@ def ask_members(
             # different cluster.
             if isinstance(page, dict) and page["member_id"] == members[url]:
                 pages[url] = page
-    return pages, {url: error for url, error in found.items() if isinstance(error, Exception)}
+    errors = {url: error for url, error in found.items() if isinstance(error, Exception)}
+    return pages, {endpoint_without_credentials(url): error for url, error in errors.items()}
 
 
 def _ask_all(

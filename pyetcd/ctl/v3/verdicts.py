@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
-from pyetcd.base.parsers.urls import without_credentials
+from pyetcd.base.parsers.urls import endpoint_without_credentials
 from pyetcd.ctl.v3.cluster_identity import Conflict
 from pyetcd.ctl.v3.public_pages import Page
 
@@ -97,7 +97,7 @@ def _conflict_issue(verdicts: Mapping[str, Page], conflicts: Sequence[Conflict])
     """Return the issue for several clusters, which is critical if two of them accept writes."""
 
     def label(url: str) -> str:
-        return f"{without_credentials(url)} ({verdicts[url]['member']})"
+        return f"{endpoint_without_credentials(url)} ({verdicts[url]['member']})"
 
     are_both_working = any(
         all(verdicts[url]["failure_tolerance"] >= 0 for url in conflict.urls)

@@ -10,8 +10,10 @@ password, and if they differ, that check is hashed even if its caller leaves.
 """
 
 import asyncio
+import atexit
 import ipaddress
 import secrets
+import threading
 from collections.abc import Callable, Container
 from dataclasses import dataclass
 from functools import partial
@@ -32,6 +34,10 @@ VISIBLE_BYTES: Final = 72
 # A dummy hash for unknown users, so that response times do not reveal which users exist. No known
 # password has this hash.
 HASH_OF_NOBODY: Final = "$2a$10$" + 53 * "."
+_THREAD_NAME: Final = "bcrypt"
+# How long an exiting process waits for a hash, which can take hours with a high --bcrypt-cost
+_EXIT_SECONDS: Final = 5.0
+_exiting: Final = threading.Event()
 
 # Identifies who asked for a password check: the client's address and the user name
 Requester: TypeAlias = tuple[str, str]
@@ -70,12 +76,14 @@ class Bcrypt:
     def __init__(self, *, rounds: int = ROUNDS, threads: int | None = None) -> None:
         self._rounds = rounds
         self._threads = threads or max(1, usable_cpus() - 1)
-        self._pool = ThreadPool("bcrypt", self._threads)
+        self._pool = ThreadPool(_THREAD_NAME, self._threads)
         self._waiting = _Queue()
         self._running: set[Requester] = set()
         self._verified = _Verified()
 
     def hash(self, password: bytes, done: Callable[[str], None]) -> None:
+        if _exiting.is_set():
+            return
         loop = asyncio.get_running_loop()
         future = loop.run_in_executor(self._pool, hash_password, password, self._rounds)
         future.add_done_callback(lambda made: done(made.result()))
@@ -112,6 +120,8 @@ class Bcrypt:
             self._accept_remembered(check.requester)
 
     def _start_next(self) -> None:
+        if _exiting.is_set():
+            return
         while len(self._running) < self._threads and (check := self._waiting.take(self._running)):
             self._running.add(check.requester)
             loop = asyncio.get_running_loop()
@@ -215,6 +225,15 @@ class _Queue:
                     self.remove(check)
                     return check
         return None
+
+
+@atexit.register
+def _finish_hashes() -> None:
+    """Wait for the daemon threads, because bcrypt 4 aborts if Python shuts down during a hash."""
+    _exiting.set()
+    for thread in threading.enumerate():
+        if thread.name == _THREAD_NAME and thread.is_alive():
+            thread.join(_EXIT_SECONDS)
 
 
 def hash_password(password: bytes, rounds: int) -> str:

@@ -30,18 +30,27 @@ class Objects:
     would change the state on one server only.
     """
 
+    # The next tokens to expire. They are fetched in batches, because finding a dictionary's first
+    # key gets slower with each one that is deleted.
+    _oldest: deque[str]
+    # The newest token and its entry. If `state` no longer has that very object, it was restored,
+    # perhaps by a subclass that knows nothing of `_oldest`.
+    _last: tuple[str, object] = ("", ())
+
     def __init__(self) -> None:
         # All objects by kind and name. The "answer" kind maps each recent token to (time, result).
         self.state: dict[str, dict[str, Any]] = {kind: {} for kind in _KINDS}
-        # The next tokens to expire. They are fetched in batches, because finding a dictionary's
-        # first key gets slower with each one that is deleted.
-        self._oldest: deque[str] = deque()
 
     def apply(self, command: bytes, context: Context) -> Any:
         token, action, name, *arguments = _parse(command)
-        answers, oldest, seconds = self.state["answer"], self._oldest, context.seconds
+        answers, seconds = self.state["answer"], context.seconds
         if token not in answers:
-            answers[token] = seconds, self._change(action, name, arguments, context)
+            last_token, last_answer = self._last
+            if answers.get(last_token) is not last_answer:
+                self._oldest = deque()
+            oldest = self._oldest
+            answers[token] = answer = seconds, self._change(action, name, arguments, context)
+            self._last = token, answer
             while True:
                 if not oldest:
                     oldest.extend(islice(answers, _BATCH_TOKENS))
@@ -130,7 +139,6 @@ class Objects:
         for chunk in chunks:
             kind, name, value = _parse(chunk)
             self.state[kind][name] = tuple(value) if kind == "answer" else value
-        self._oldest.clear()
 
 
 def _parse(data: bytes) -> Any:

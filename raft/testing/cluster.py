@@ -164,7 +164,8 @@ class Cluster(Generic[A]):
         another `make_application` and `version=2`. That server keeps the new factory and options
         when it is started again.
 
-        Fails the test if the new instance still has the state of the previous one.
+        Fails the test if the new instance still has the state of the previous one, and would apply
+        the log's commands to it again.
         """
         assert server_id not in self.servers, f"server {server_id} is running"
         computer = self._find_computer(server_id)

@@ -1,11 +1,12 @@
 """Exposes common application bugs that would stay hidden when all servers share one process.
 
 It simulates two ways in which real servers differ: their clocks, and the iteration order of sets.
-It also notices a `Frozen` that is not frozen, and a state that survives a restart.
+It also notices a `Frozen` that is not frozen, and commands that a restart applies twice.
 """
 
 import time
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, TypeAlias
@@ -36,7 +37,8 @@ class Disturbed(Runner[Any]):
         """Wrap `application`. An error is added to `mistakes` if a command alters a snapshot."""
         super().__init__(application)
         self._mistakes = mistakes
-        self._has_applied = False
+        # The arguments of each call of `apply`
+        self._applied: list[tuple[Entry, bytes, int]] = []
         self._server_id = server_id
         self._make_application = make_application
         # The application's state when the server started, and when it stopped
@@ -46,13 +48,19 @@ class Disturbed(Runner[Any]):
         self.predecessor: Disturbed | None = None
 
     def begin(self, directory: Path | None = None) -> None:
-        """Claim the application, and check that it has not inherited its predecessor's state."""
+        """Claim the application, and check that it will not apply any command twice."""
         super().begin(directory)
         self.first_state = self.read_state()
         earlier, self.predecessor = self.predecessor, None
         if earlier is None or self.first_state is None:
             return
-        if earlier.first_state != earlier.last_state == self.first_state:
+        if not (earlier.first_state != earlier.last_state == self.first_state):
+            return
+        # An application may keep its state if it skips the commands that it already has.
+        for arguments in earlier._applied:
+            with suppress(Exception):  # as in a server, where the command merely fails
+                super().apply(*arguments)
+        if self.read_state() != self.first_state:
             self.end()
             raise AssertionError(
                 f"the application of server {self._server_id} does not start empty, but with the "
@@ -62,12 +70,12 @@ class Disturbed(Runner[Any]):
 
     def record_last_state(self) -> None:
         """Remember the state, because the server is stopping."""
-        self.last_state = self.read_state() if self._has_applied else self.first_state
+        self.last_state = self.read_state() if self._applied else self.first_state
 
     def apply(self, entry: Entry, command: bytes, version: int = 1) -> Any:
         """Apply a command, with a different clock and set ordering on each server."""
         _reorder_sets(getattr(self.application, "__dict__", {}).values(), 3**self._server_id)
-        self._has_applied = True
+        self._applied.append((entry, command, version))
         clock = time.time
         if clock is _CLOCK:  # Leave the clock alone if the test has patched it.
             time.time = lambda: _CLOCK() + self._server_id * _HOUR

@@ -3,10 +3,11 @@
 import asyncio
 import gc
 import json
+import pickle
 import random
 import sys
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext
 from functools import partial
 from itertools import product
@@ -671,3 +672,36 @@ async def test_no_server_that_is_cut_off_reads_from_its_own_copy() -> None:
         reads.append(partial(cluster.call_in_thread, server.leader, lambda own: own.read(int)))
         for result in await asyncio.gather(*(read() for read in reads), return_exceptions=True):
             assert isinstance(result, raft.RaftError)
+
+
+class Replacing(Objects):
+    def capture(self) -> list[bytes]:
+        return [pickle.dumps(self.state)]
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        self.state = pickle.loads(b"".join(chunks))
+
+
+class Refilling(Replacing):
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        for kind, objects in pickle.loads(b"".join(chunks)).items():
+            self.state[kind].clear()
+            self.state[kind].update(objects)
+
+
+@pytest.mark.parametrize("kind", [Replacing, Refilling])
+@pytest.mark.parametrize("applied", [1, 4])
+def test_subclass_with_its_own_restore_expires_the_same_results(kind, applied: int) -> None:
+    def count(objects: Objects, *numbers: int) -> None:
+        for number in numbers:
+            command = json.dumps([f"token{number}", "add", "n", 1]).encode()
+            objects.apply(command, raft.Context(number, 40.0 * number))
+
+    leader, follower = kind(), kind()
+    count(leader, *range(5))
+    count(follower, *range(applied))
+    follower.restore(leader.capture())
+    for objects in (leader, follower):
+        count(objects, 5)
+    assert follower.state == leader.state
+    assert [*follower.state["answer"]] == ["token4", "token5"]

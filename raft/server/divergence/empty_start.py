@@ -32,7 +32,7 @@ def check_empty_start(
     elif known:
         log.error(
             "the application of the server in %s does not start in the same state as on its first"
-            " start, so replaying the log gives a wrong state. If it keeps its state in files, it"
-            " must start with empty ones: see 'Keep the state on disk' in raft/README.md",
+            " start, so replaying the log may give a wrong state. If it keeps its state in files,"
+            " it must start with empty ones: see 'Keep the state on disk' in raft/README.md",
             directory,
         )

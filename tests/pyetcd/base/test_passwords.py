@@ -2,6 +2,8 @@
 
 import asyncio
 import pickle
+import subprocess
+import sys
 import threading
 from collections.abc import Sequence
 from contextlib import closing
@@ -239,3 +241,32 @@ async def test_least_recently_used_password_is_forgotten(counted, monkeypatch):
 def test_threads_leave_one_of_the_usable_cpus_free(monkeypatch, cpus, threads):
     monkeypatch.setattr("pyetcd.base.passwords.usable_cpus", lambda: cpus)
     assert Bcrypt()._threads == threads
+
+
+EXIT_DURING_A_CHECK = """
+import asyncio, threading, time
+import bcrypt
+from pyetcd.base.passwords import Bcrypt
+
+has_begun = threading.Event()
+
+def slow_check(*_):
+    has_begun.set()
+    time.sleep(0.5)
+    print("finished", flush=True)
+
+async def log_in():
+    Bcrypt().check(b"secret", "hash", ("host", "user"), print)
+    has_begun.wait()
+
+bcrypt.checkpw = slow_check
+asyncio.run(log_in())
+"""
+
+
+@pytest.mark.slow
+def test_exit_waits_for_a_running_check() -> None:
+    """The check is an imitation, because only bcrypt 4 aborts, and only sometimes."""
+    command = [sys.executable, "-c", EXIT_DURING_A_CHECK]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert (done.returncode, done.stdout) == (0, "finished\n")

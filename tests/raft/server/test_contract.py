@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from raft import Frozen, InvalidRequest, RaftError, Server
+from raft import Context, Frozen, InvalidRequest, RaftError, Server
 from raft.codec import unpack
 from raft.objects import Counter as Total
 from raft.objects import Objects
@@ -221,6 +221,32 @@ async def test_state_that_survives_a_restart_fails_the_test(is_crash: bool) -> N
         with pytest.raises(AssertionError, match="server 1 does not start empty"):
             await cluster.start(1)
         assert await (await cluster.start(1, InNewFile)).propose(b"1") == 101
+
+
+class Skipping(Counter):
+    """Keeps its total in a file, with the index up to which it skips replayed commands."""
+
+    def __init__(self, directory: Path) -> None:
+        self._path = directory / "total"
+        saved = json.loads(self._path.read_text()) if self._path.exists() else (0, 0)
+        self._index, self.total = saved
+
+    def apply(self, command: bytes, context: Context) -> int:
+        if context.index > self._index:
+            self._path.write_text(json.dumps([context.index, super().apply(command)]))
+            self._index = context.index
+        return self.total
+
+
+@pytest.mark.parametrize("takes_directory", [False, True])
+@virtual
+async def test_application_that_skips_replayed_commands_may_keep_its_state(
+    tmp_path: Path, takes_directory: bool
+) -> None:
+    async with Cluster(Skipping if takes_directory else lambda: Skipping(tmp_path), 1) as cluster:
+        await cluster.servers[1].propose(b"100")
+        await cluster.stop(1)
+        assert await (await cluster.start(1)).propose(b"1") == 101
 
 
 class Stamped(Counter):

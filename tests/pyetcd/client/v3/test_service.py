@@ -73,7 +73,11 @@ class Worker:
 
 @pytest.fixture
 def worker(received, site, monkeypatch):
-    return Worker(site, monkeypatch)
+    worker = Worker(site, monkeypatch)
+    yield worker
+    # A signal that is still held back must not arrive after `received` has removed its handlers.
+    worker.exit.set()
+    assert site.within(10, worker.task.done)
 
 
 def test_address_is_listed_only_once_it_accepts_connections(site, worker, caplog):

@@ -18,7 +18,16 @@ ALLOWED = re.compile(
     "|".join([*MODULES, r"pyetcd\.(client\.(errors|v3)|ctl\.main|(protocol|testing)\..*)"])
 )
 # By release, the tests that a deliberate change in the next one has outdated
-CHANGED: dict[str, tuple[str, ...]] = {}
+CHANGED: dict[str, tuple[str, ...]] = {
+    # These run for each method of the client, and do not know that a new one is written by hand.
+    "1.10.0": tuple(
+        f"pyetcd/client/v3/test_blocking.py::test_method_{name}[register_service]"
+        for name in (
+            "forwards_every_argument",
+            "has_the_same_parameters_and_a_docstring_of_its_own",
+        )
+    ),
+}
 
 
 def is_public(test: Path) -> bool:

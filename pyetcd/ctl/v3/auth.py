@@ -22,14 +22,13 @@ from pyetcd.protocol.messages import Message, auth_service
 from pyetcd.protocol.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.protocol.messages.browse import CallerRequest, CallerResponse
 from pyetcd.protocol.open_access import V2_IS_OPEN, V2_ROOT_IS_SEPARATE
+from pyetcd.protocol.v3_errors import NO_ROOT_ROLE, ROLE_EXISTS
 
 _INTERACTIVE: Final = click.option(
     "--interactive/--no-interactive",
     default=True,
     help="prompt for the password, or read it from the first line of stdin",
 )
-_NO_ROOT_ROLE: Final = "etcdserver: root user does not have root role"
-_ROLE_EXISTS: Final = "etcdserver: role name already exists"
 
 
 async def _change(cluster: ClusterClient, request: Message, line: str) -> None:
@@ -54,12 +53,12 @@ async def enable(cluster: ClusterClient) -> None:
     try:
         await cluster.execute(enabling)
     except Refused as error:
-        if error.message != _NO_ROOT_ROLE:
+        if error.message != NO_ROOT_ROLE[1]:
             raise
         try:
             await cluster.execute(auth_service.AuthRoleAddRequest("root"))
         except Refused as refusal:
-            if refusal.message != _ROLE_EXISTS:
+            if refusal.message != ROLE_EXISTS[1]:
                 raise
         await cluster.execute(auth_service.AuthUserGrantRoleRequest("root", "root"))
         await cluster.execute(enabling)

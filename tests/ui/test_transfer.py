@@ -258,7 +258,7 @@ def test_import_that_fails_halfway_can_be_undone(etcd, page):
 
     def refuse_second_write(route):
         is_write = '"MOD"' in route.request.post_data
-        writes.extend([route] * is_write)
+        writes.extend([route] if is_write else [])
         if is_write and len(writes) == 2:
             route.fulfill(status=400, json={"message": "etcdserver: permission denied"})
         else:
@@ -331,7 +331,7 @@ def test_rename_is_not_undone_for_a_key_whose_old_name_is_taken(etcd, page, is_r
     page.goto(f"{etcd.url}/ui/#/keys//app/")
     page.get_by_role("button", name="Copy or rename").click()
     page.get_by_label("New name").fill("/new/")
-    for button in ("Preview rename", "Rename 2 keys", *["Undo"] * is_redo):
+    for button in ("Preview rename", "Rename 2 keys", *(["Undo"] if is_redo else [])):
         page.get_by_role("button", name=button).click()
     button = page.get_by_role("button", name="Redo" if is_redo else "Undo")
     button.wait_for()

@@ -67,7 +67,7 @@ class States:
                 f" {quoted(_reports_folder(self.folder))}",
             ]
         using, total = self.count(State.CURRENT), len(self.workers)
-        others = f"; {self.vanished} more stopped reporting" * bool(self.vanished)
+        others = f"; {self.vanished} more stopped reporting" if self.vanished else ""
         later = " or a later one" if self.has_later else ""
         summary = f"{using} of {total} workers use revision {self.revision}{later}{others}"
         return [summary, *self._problems()]

@@ -116,7 +116,9 @@ class LastGood(Generic[Parsed]):
         except BaseException as error:  # Even SystemExit or gevent's Timeout must not end updates.
             reason = explain(error, snapshot.values)
             # Anyone who may write the keys chooses their names, which must not forge log lines.
-            fields = f"; failing fields: {repr(reason.list_fields())[1:-1]}" * bool(reason.fields)
+            fields = (
+                f"; failing fields: {repr(reason.list_fields())[1:-1]}" if reason.fields else ""
+            )
             rejection = InvalidSettings(
                 f"the settings under {self.prefix!r} at revision {snapshot.revision} were rejected"
                 f" with {reason.error}{self._hint(snapshot.values)}{fields}"

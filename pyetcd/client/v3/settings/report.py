@@ -46,7 +46,7 @@ class Reason(NamedTuple):
 
     def list_fields(self) -> str:
         named = [f"{field.name} ({field.kind})" for field in self.fields]
-        return ", ".join(named + [f"and {self.more_fields} more"] * bool(self.more_fields))
+        return ", ".join(named + ([f"and {self.more_fields} more"] if self.more_fields else []))
 
 
 class Report(NamedTuple):

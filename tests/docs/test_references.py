@@ -79,6 +79,7 @@ def test_api_page_lists_all_errors_that_the_server_raises() -> None:
 @pytest.mark.slow
 def test_messages_quoted_in_tables_exist() -> None:
     files = [*(ROOT / "pyetcd").rglob("*.py"), *(ROOT / "raft").rglob("*.py")]
+    files.append(ROOT / "deploy" / "pyetcd.service")
     source = "\n".join(path.read_text() for path in files)
     # Join the texts that are split over several lines.
     source = re.sub(r'"\n\s*f?"', "", source).replace("\\'", "'")

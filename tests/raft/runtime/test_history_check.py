@@ -40,7 +40,7 @@ class Peer:
         term = term or (entries[-1].term if entries else 1)
         snapshot = SnapshotMeta(1, 1, VOTERS)
         recovered = Recovered(b"", HardState(term, 0, commit_index), snapshot, entries)
-        self.now = 0
+        self.now = 10**12
         config = CoreConfig(server_id, 10, 1, pre_vote=False)
         self.core = Core(config, recovered, Random(1), lambda: 0, logging.getLogger("raft"))
         self.check = HistoryCheck(self.core, self, lambda: self.now)
@@ -55,12 +55,12 @@ class Peer:
         log.compact(log.commit_index)
         return self
 
-    def elected(self, *, commits: bool = True) -> "Peer":
-        """Win the next term with the vote of server 3, and by default commit the no-op with it."""
+    def elected(self, *, commits: bool = True, voter: int = 3) -> "Peer":
+        """Win the next term with another server's vote, and by default commit the no-op."""
         core = self.core
         core.campaign()
-        for voter in core.server_id, 3:
-            core.step(Envelope(voter, core.server_id, core.term, VoteResponse(True)))
+        for sender in core.server_id, voter:
+            core.step(Envelope(sender, core.server_id, core.term, VoteResponse(True)))
         assert core.role == "leader"
         if commits:
             core.log.commit_to(core.log.last_index)
@@ -227,3 +227,60 @@ def test_late_snapshot_of_a_deposed_leader_brings_no_samples():
     older_release.tell(follower, append, version=SUMMARY_VERSION - 1)
     leader.tell(follower.compacted(), InstallSnapshot(SnapshotMeta(3, 2, VOTERS)))
     assert follower.core.log.samples(5) == older_release.core.log.samples(5)
+
+
+def test_restart_within_a_term_raises_no_alarm_and_needs_the_leaders_own_summary(caplog):
+    restarted, lagging = Peer(1, "2 2a 3"), Peer(3, "2 2a", term=3)
+    leader = Peer(2, "2 2a").elected()
+    lagging.greet(restarted)
+    Peer(2, "2 2a", term=3).greet(restarted)
+    leader.check.send([])
+    leader.sent.clear()
+    leader.tell(restarted, HEARTBEAT)
+    assert restarted.core.leader == 0
+    leader.greet(restarted)
+    lagging.tell(restarted, HEARTBEAT)
+    assert restarted.core.leader == 0
+    leader.tell(restarted, HEARTBEAT)
+    assert restarted.core.leader == 2
+    assert "ERROR" not in caplog.text
+
+
+def test_summaries_of_followers_and_deposed_leaders_do_not_displace_the_leaders():
+    follower, leader = Peer(1, "2 2a", term=4), Peer(2, "2 2a", term=3).elected()
+    leader.greet(follower)
+    Peer(3, "2 2a", term=4).greet(follower)
+    deposed = Peer(3, "2 2a").elected(commits=False, voter=1)
+    deposed.greet(follower)
+    leader.tell(follower, HEARTBEAT)
+    assert (follower.core.leader, follower.sent) == (2, [])
+
+
+def test_follower_sends_no_summary_unasked():
+    follower = Peer(1, "2 2a")
+    follower.check.send([Envelope(1, 2, 2, AppendResponse(3))])
+    assert len(follower.sent) == 1
+
+
+def test_joining_server_without_a_log_agrees_with_any_leader():
+    joiner, leader = Peer(1, ""), Peer(2, "2 2a").elected()
+    joiner.core = Core(CoreConfig(1, 10, 1), Recovered(), Random(1), int, logging.getLogger("raft"))
+    joiner.check = HistoryCheck(joiner.core, joiner, int)
+    joiner.greet(leader)
+    leader.tell(joiner, HEARTBEAT)
+    assert (joiner.core.leader, leader.check.forked_peers) == (2, [])
+
+
+@pytest.mark.parametrize(
+    ("words", "commit", "theirs"),
+    [
+        # Only this server's commit index shows the fork, since its term goes on uncommitted.
+        ("2 2a 2b 2c 2d 2e 2f 2g", 6, "2 2a 2b 2c"),
+        # Only the entry at the end of the other's term differs.
+        ("2 2a 2b 2c 2d 2e 2f 2g", 0, "2 2a 2b 2c 2x"),
+    ],
+)
+def test_entries_in_the_middle_of_a_term_are_compared_too(words, commit, theirs):
+    follower, leader = Peer(1, words, commit), Peer(2, theirs).elected()
+    with pytest.raises(HistoryForked):
+        leader.tell(follower, HEARTBEAT)

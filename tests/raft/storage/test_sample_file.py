@@ -1,11 +1,14 @@
 """The samples of compacted entries survive a restart, but only beside their own log."""
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 import raft
 from raft import Configuration, DiskStorage, Entry, HardState, SnapshotMeta, StorageConfig, Write
+from raft.storage.filesystem import DiskFiles
+from raft.storage.sample_file import write_samples
 from raft.types import NORMAL, Sample
 
 VOTERS = Configuration((1,))
@@ -55,6 +58,17 @@ def test_samples_are_recovered_even_if_their_snapshot_was_never_finished(config,
 def test_samples_of_another_log_or_an_older_snapshot_are_ignored(config, other):
     save(config, other)
     assert recover(config).samples == []
+
+
+def test_directory_of_an_earlier_release_needs_no_file(config, caplog):
+    assert (recover(config).samples, caplog.text) == ([], "")
+
+
+def test_file_is_flushed_before_it_replaces_the_old_one(config):
+    files = Mock(wraps=DiskFiles())
+    write_samples(files, config.samples_path, meta(20), SAMPLES, is_logged=True)
+    steps = [name for name, _, _ in files.method_calls]
+    assert steps[-5:] == ["write", "flush", "close", "rename", "flush_directory"]
 
 
 def test_damaged_file_is_ignored_with_a_warning(config, caplog):

@@ -9,8 +9,9 @@ import pytest
 from pyetcd.base.parsers.urls import parse_urls_map
 from pyetcd.config import parse
 from pyetcd.member.bootstrap import Identity
-from pyetcd.member.bootstrap.first_start import wait_for_confirmation
+from pyetcd.member.bootstrap.first_start import is_unconfirmed, wait_for_confirmation
 from pyetcd.server.cluster.membership import Membership
+from raft import Configuration, HardState, Recovered, SnapshotMeta
 from raft.testing.virtual_time import virtual_time
 from scripts.sim.bootstrap.site import Site, keys
 from tests.pyetcd.member.bootstrap.world import PEERS, World
@@ -129,7 +130,8 @@ async def test_late_member_restores_the_quorum_that_a_failed_one_has_left(tmp_pa
 @virtual_time
 async def test_member_of_another_cluster_confirms_nothing(caplog):
     world, flags = World(), Membership.initial(parse_urls_map(PEERS), "token")
-    own, peer, _ = members = tuple(flags.in_order())
+    own, peer, _ = flags.in_order()
+    members = own, peer._replace(peer_urls=("http://1.0.0.9:1", *peer.peer_urls))
     identity = Identity(own.id, flags.id, own.name, "token", False, members)
     world.serve(Membership(flags.id + 1, flags.members), *peer.peer_urls)
     waiting = asyncio.create_task(wait_for_confirmation(parse([], {}), identity, world.network()))
@@ -138,3 +140,16 @@ async def test_member_of_another_cluster_confirms_nothing(caplog):
     assert not waiting.done()
     world.serve(flags, *peer.peer_urls)
     await asyncio.wait_for(waiting, 5)
+
+
+def test_only_an_unused_log_with_an_id_from_the_flags_needs_a_confirmation():
+    members = tuple(Membership.initial(parse_urls_map(PEERS), "token").in_order())
+    identity = Identity(members[0].id, 1, members[0].name, "token", False, members)
+    unused = Recovered(hard_state=HardState(1, 0, 3))
+    assert is_unconfirmed(identity, unused)
+    drawn = tuple(member._replace(id=number) for number, member in enumerate(members, 1))
+    for change in {"joined": True}, {"members": members[:1]}, {"members": drawn}:
+        assert not is_unconfirmed(identity._replace(**change), unused)
+    restored = Recovered(b"", HardState(1, 0, 3), SnapshotMeta(3, 1, Configuration()))
+    for used in restored, Recovered(hard_state=HardState(2, 0, 3)):
+        assert not is_unconfirmed(identity, used)

@@ -61,6 +61,8 @@ class Report:
     relayed: list[list[int]] = field(default_factory=list)
     # The peers that can reach this member, but that it cannot reach
     one_way: list[int] = field(default_factory=list)
+    # The peers that have had another history than this member, when they last connected
+    forked: list[int] = field(default_factory=list)
     # Each peer that runs twice, as "ID ORIGINAL COPY" with a hexadecimal ID and two addresses
     copies: list[str] = field(default_factory=list)
     alarms: list[str] = field(default_factory=list)
@@ -271,6 +273,7 @@ class Reporter:
                 for peer_id in transport.peer_ids
                 if transport.hears(peer_id) and not transport.is_connected(peer_id)
             ],
+            forked=server.node.forked_peers,
             copies=[
                 f"{peer_id:x} {copy.original_host} {copy.copy_host}"
                 for peer_id in transport.peer_ids

@@ -11,6 +11,7 @@ from pyetcd.monitoring import cpu_meter
 from pyetcd.monitoring.issues.connections import (
     copy_issues,
     down_issue,
+    fork_issues,
     relay_issues,
     replication_issues,
 )
@@ -110,6 +111,7 @@ def judge(own: Report, members: Sequence[Observed], *, is_from_init: bool = Fals
                 found.append(space_issue(name, member.report))
         issues += [issue._replace(member=name) for issue in found]
     issues += relay_issues(quorum.links, labels)
+    issues += fork_issues(members)
     issues += copy_issues(members)
     if "NOSPACE" not in newest.alarms:
         issues += quota_issues(members)

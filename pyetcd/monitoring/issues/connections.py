@@ -9,7 +9,7 @@ from typing import Final
 
 from pyetcd.base.parsers.plain_text import plain_text
 from pyetcd.monitoring.failures import Failure, Symptom
-from pyetcd.monitoring.issues.issue import WARNING, Issue, Labels
+from pyetcd.monitoring.issues.issue import CRITICAL, WARNING, Issue, Labels
 from pyetcd.monitoring.links import BrokenLink
 from pyetcd.monitoring.quorum import Observed, Quorum
 
@@ -200,6 +200,24 @@ def relay_issues(links: Sequence[BrokenLink], labels: Labels) -> Iterator[Issue]
         remedy = check_network(labels[source])
         remedy += f" Keep {labels[relay]} running until the link is repaired."
         yield Issue(WARNING, "link_relayed", text, remedy, member)
+
+
+def fork_issues(members: Sequence[Observed]) -> Iterator[Issue]:
+    """Report each member whose history another one has found to differ from its own."""
+    for member in members:
+        witnesses = [
+            other.label for other in members if other.report and member.id in other.report.forked
+        ]
+        if witnesses:
+            text = (
+                f"{member.label} has another history than {' and '.join(witnesses)}, so"
+                " acknowledged writes may be missing."
+            )
+            remedy = (
+                'Keep all data directories, and see "Choose between two histories" in'
+                " docs/operate/recovery.md."
+            )
+            yield Issue(CRITICAL, "different_histories", text, remedy, member.label)
 
 
 def copy_issues(members: Sequence[Observed]) -> Iterator[Issue]:

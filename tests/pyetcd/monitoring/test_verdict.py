@@ -569,3 +569,12 @@ def test_only_a_cluster_with_tls_gets_advice_about_it(scheme):
     assert ("TLS" in issue.remedy) == (scheme == "https")
     (issue,) = verdict([*up, down._replace(failure=None)]).issues
     assert "certificate" not in issue.remedy
+
+
+def test_fork_is_critical_and_names_both_sides():
+    found = verdict(members(forked=[1]))
+    assert (found.status, found.writable) == ("critical", True)
+    assert [(issue.check, issue.member) for issue in found.issues] == [
+        ("different_histories", "m1")
+    ]
+    assert found.issues[0].text.startswith("m1 has another history than m3,")

@@ -117,7 +117,7 @@ def test_lagging_or_overruled_server_follows_at_once(words, commit, compacts):
 
 def test_second_leader_of_a_term_is_noticed_by_its_shorter_log():
     follower, leader = Peer(1, "2 2a 2b"), Peer(2, "").elected(commits=False)
-    with pytest.raises(HistoryForked, match="by entry 3"):
+    with pytest.raises(HistoryForked, match="at or before entry 3"):
         leader.tell(follower, HEARTBEAT)
 
 
@@ -209,7 +209,7 @@ def test_old_copy_does_not_commit_entries_that_were_replaced_since(message):
 
 def test_replaced_entries_are_committed_once_the_leader_has_sent_them():
     follower, leader = Peer(1, "2 2a 2x 2y 2z", commit=2), Peer(2, "2 2a 3 3b").elected()
-    leader.tell(follower, Append(3, 2, 3, leader.core.log.slice(4, 0)), CommitTo(4))
+    leader.tell(follower, Append(3, 2, 5, leader.core.log.slice(4, 0)), CommitTo(4))
     assert follower.core.log.commit_id == (4, 3)
 
 
@@ -284,3 +284,16 @@ def test_entries_in_the_middle_of_a_term_are_compared_too(words, commit, theirs)
     follower, leader = Peer(1, words, commit), Peer(2, theirs).elected()
     with pytest.raises(HistoryForked):
         leader.tell(follower, HEARTBEAT)
+
+
+def test_uncommitted_entries_of_a_later_term_than_the_leaders_are_no_fork():
+    follower, leader = Peer(1, "2 2a 4 4x", commit=2), Peer(2, "2 2a 2b 2c 2d", term=4).elected()
+    leader.tell(follower, HEARTBEAT)
+    follower.greet(leader)
+    assert (follower.core.leader, leader.check.forked_peers) == (2, [])
+
+
+def test_summary_shows_a_commit_index_in_the_middle_of_a_term():
+    forked, other = Peer(1, "2 2a 2b 2c 2d 2e 2f 2g", commit=6), Peer(2, "2 2a 2b 2c 3")
+    forked.greet(other)
+    assert other.check.forked_peers == [1]

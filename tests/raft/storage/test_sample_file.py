@@ -64,6 +64,12 @@ def test_directory_of_an_earlier_release_needs_no_file(config, caplog):
     assert (recover(config).samples, caplog.text) == ([], "")
 
 
+def test_file_without_any_snapshot_is_ignored(config):
+    save(config, meta(20))
+    next(config.snapshot_path.glob("*.snap")).unlink()
+    assert recover(config).samples == []
+
+
 def test_file_is_flushed_before_it_replaces_the_old_one(config):
     files = Mock(wraps=DiskFiles())
     write_samples(files, config.samples_path, meta(20), SAMPLES, is_logged=True)

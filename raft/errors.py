@@ -128,9 +128,10 @@ class HistoryForked(RaftError):
     @staticmethod
     def by_leader(leader: int, raft_index: int) -> "HistoryForked":
         return HistoryForked(
-            f"the leader, {name_server(leader)}, has another history, which differs from ours by"
-            f" entry {raft_index}, because servers have lost their data or were started from old"
-            " copies. Keep this directory: it may hold the only copy of acknowledged writes"
+            f"the leader, {name_server(leader)}, has another history, which differs from ours at"
+            f" or before entry {raft_index}, because servers have lost their data or were started"
+            " from old copies. Keep this directory: it may hold the only copy of acknowledged"
+            " writes"
         )
 
 

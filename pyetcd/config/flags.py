@@ -137,8 +137,8 @@ take-over-data-dir SWITCH false
 snapshot-count NUMBER 10000
     number of log entries between snapshots. A lower value shortens restarts but increases disk
     writes. The log must also reach about a third of the size of the data and history and, unless
-    this flag is set, 16 MiB. With a memory limit, a snapshot is saved as soon as a restart could
-    not afford a longer log
+    this flag is set, 16 MiB. With a memory limit, a snapshot is saved before replaying the log
+    would exceed that limit
 snapshot-catchup-entries NUMBER 5000
     number of log entries, up to 16 MiB, kept in memory after a snapshot so that slow followers can
     catch up

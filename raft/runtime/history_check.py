@@ -121,9 +121,9 @@ class HistoryCheck:
             raise HistoryForked.by_leader(peer, fork)
         if fork and not self._forks.get(peer):
             log.error(
-                "ignoring %s, whose history differs from ours by entry %d, because servers have"
-                " lost their data or were started from old copies; keep its directory, which may"
-                " hold the only copy of acknowledged writes",
+                "ignoring %s, whose history differs from ours at or before entry %d, because"
+                " servers have lost their data or were started from old copies; keep both"
+                " directories, since either may hold the only copy of acknowledged writes",
                 name_server(peer),
                 fork,
             )

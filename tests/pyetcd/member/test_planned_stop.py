@@ -1,0 +1,26 @@
+"""A member that is stopped in order remembers which of its writes are committed."""
+
+import asyncio
+
+import pytest
+
+import raft
+from raft.testing.virtual_time import virtual_time
+from scripts.sim.bootstrap.site import Site
+
+pytestmark = pytest.mark.slow
+
+
+@virtual_time
+async def test_stop_saves_the_commit_index_of_the_last_write(tmp_path):
+    """Otherwise, a leader with another history could overwrite that write without an alarm."""
+    async with Site(tmp_path, 3) as site:
+        await site.settle()
+        assert await site.wait(lambda: site.counts["writes acknowledged"] > 5)
+        site.is_writing = False
+        await asyncio.sleep(1)
+        follower = next(machine for machine in site.machines if machine is not site.leader)
+        commit_index = follower.server.node.core.log.commit_index
+        await follower.stop()
+        found = raft.inspect_storage(raft.StorageConfig(follower.directory))
+        assert found.recovered.hard_state.commit >= commit_index

@@ -1,6 +1,7 @@
 """A node recovers, reports changes, and stops after any failure."""
 
 import asyncio
+import shutil
 import threading
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    LogSummary,
     PreVote,
     ProbeDisk,
     Propose,
@@ -21,7 +23,7 @@ from raft.messages import (
 )
 from raft.runtime.disk_threads import DiskThread
 from raft.storage.snapshots import read_snapshot
-from raft.types import NORMAL, Entry
+from raft.types import NORMAL, Entry, Sample, SnapshotMeta
 from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World, in_loop
 from tests.support.polling import until
 from tests.support.virtual_time import virtual
@@ -523,4 +525,38 @@ async def test_only_a_planned_stop_saves_the_commit_index_of_the_last_entry(tmp_
     await world.stop()
     restarted = World(tmp_path)
     assert restarted.recovered.hard_state.commit == (2 if is_planned else 1)
+    await restarted.stop()
+
+
+@in_loop
+async def test_snapshot_that_is_ahead_of_the_log_on_disk_survives_a_crash(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
+    await until(lambda: world.node.core.log.stable_index == 2)
+    world.files.may_write.clear()
+    try:
+        world.node.receive([Envelope(2, 1, 2, Append(2, 2, 3, [Entry(3, 2, NORMAL, b"b")]))])
+        await until(lambda: world.machine.applied == [b"a", b"b"])
+        await world.saves_snapshot()
+        shutil.copytree(world.directory, tmp_path / "crashed" / world.directory.name)
+    finally:
+        world.files.may_write.set()
+    await world.stop()
+    restarted = World(tmp_path / "crashed")
+    assert restarted.machine.restored == [b"a", b"b"]
+    await restarted.stop()
+
+
+@in_loop
+async def test_samples_survive_a_restart_after_a_snapshot_from_the_leader(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    meta = SnapshotMeta(9, 3, world.node.core.configuration)
+    world.disk.begin_snapshot(meta).commit()
+    samples = [Sample(1, 1, 0), Sample(2, 2, 21), Sample(5, 3, 51), Sample(9, 3, 91)]
+    messages = LogSummary(9, samples, is_leader=True, wants_reply=False), InstallSnapshot(meta)
+    world.node.receive([Envelope(2, 1, 3, message) for message in messages])
+    await until(lambda: world.node.core.applied_index == 9)
+    await world.stop()
+    restarted = World(tmp_path)
+    assert restarted.recovered.samples == samples
     await restarted.stop()

@@ -124,3 +124,12 @@ def test_mirror_that_runs_once_leaves_no_lock_behind(etcd, ctl):
         code, _, err = ctl(f"mirror --once --prefix app/ --dest-prefix new/ {etcd.url}")
     assert (code, "leaving out the keys of locks" in err) == (0, True)
     assert [*leases(etcd, "new/")] == ["token"]
+
+
+@pytest.mark.parametrize("command", ["mv --prefix app/ new/", "mirror --once --prefix app/"])
+def test_leased_key_with_a_hexadecimal_name_is_not_taken_for_a_lock(etcd, ctl, command):
+    for key in "app/name", "app/db", "app/sessions/42":
+        etcd.client.put(key, "", ttl_seconds=600)
+    destination = f" --dest-prefix new/ {etcd.url}" if "mirror" in command else ""
+    assert ctl(command + destination)[0] == 0
+    assert [*leases(etcd, "new/")] == ["db", "name", "sessions/42"]

@@ -260,6 +260,16 @@ async def test_each_warning_is_printed_once_whichever_member_has_noticed_it(
     assert texts(verdict)[1:] == ["no_report of a", "no_report of b", "slow_disk of c"]
 
 
+@pytest.mark.parametrize("step", [1, -1])
+async def test_gravest_description_of_a_problem_is_kept(ctl: Ctl, step: int) -> None:
+    verdicts = [
+        verdict_of("a", issue("certificate", "b")),
+        verdict_of("b", issue("certificate", "b", "critical")),
+    ]
+    code, verdict = await combined(ctl, verdicts[::step])
+    assert (code, [found["severity"] for found in verdict["issues"]]) == (2, ["critical"])
+
+
 async def test_isolated_member_keeps_its_own_issues_but_does_not_blame_the_others(ctl: Ctl) -> None:
     issues = issue("no_quorum", "", "critical"), issue("disk_full", "b", "critical")
     isolated = verdict_of("b", *issues, issue("member_down", "a"), failure_tolerance=-1)

@@ -73,6 +73,7 @@ def test_boot_does_not_wait_for_the_member_but_shutdown_does(unit: Path) -> None
         (None, True),
         ("", True),
         ("/data\t/\n/wal\t/proc\n/backups\t/proc", True),
+        ("/data\t/pr\\x6fc", True),
         ("/data\t/\n/backups\t{missing}\n", True),
         ("{missing}/my data\t{missing}", False),
         ("/data\t/\n/wal\t{missing}\n/backups\t/\n", False),

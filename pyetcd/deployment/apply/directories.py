@@ -68,11 +68,7 @@ def describe_repair(directory: Directory) -> str:
 def describe_unmounted(desired: Desired, installed: Installed) -> Iterator[tuple[str, bool]]:
     """Yield each problem, and whether it prevents changes, which would use another disk."""
     recorded = _recorded(installed)
-    # findmnt escapes the characters that would separate its columns.
-    fstab = [
-        re.sub(r"\\x(\w\w)", lambda found: chr(int(found[1], 16)), line)
-        for line in installed.text("fstab").splitlines()
-    ]
+    fstab = installed.text("fstab").splitlines()
     *required, _ = paths_of(desired.variables)
     for directory in _found(desired, installed):
         path, is_unusable = directory.path, directory.is_missing or directory.state == "foreign"
@@ -91,7 +87,7 @@ def describe_unmounted(desired: Desired, installed: Installed) -> Iterator[tuple
                 remedy = "mount it, or else create the directory"
                 yield f"{path} is missing, perhaps because its volume is too; {remedy}", True
             continue
-        problem = f"{path} belongs on {volume}, which is not mounted"
+        problem = f"{path} belongs on {_unescape(volume)}, which is not mounted"
         yield f"{problem}; mount it, or {remedy}", is_unusable
 
 
@@ -136,5 +132,12 @@ def _recorded(installed: Installed) -> dict[str, str]:
 
 def _lacks(directory: Directory, volume: str) -> bool:
     """Return whether a directory would be on a mount point below the one that it is on."""
+    volume, mount = _unescape(volume), _unescape(directory.mount)
     is_inside = volume.startswith("/") and PurePosixPath(directory.resolved).is_relative_to(volume)
-    return is_inside and PurePosixPath(directory.mount) in PurePosixPath(volume).parents
+    return is_inside and PurePosixPath(mount) in PurePosixPath(volume).parents
+
+
+def _unescape(mount: str) -> str:
+    """Decode the bytes that findmnt escapes, such as separators and those outside its locale."""
+    decoded = re.sub(rb"\\x([0-9a-f]{2})", lambda found: bytes([int(found[1], 16)]), mount.encode())
+    return decoded.decode(errors="replace")

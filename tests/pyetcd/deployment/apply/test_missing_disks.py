@@ -163,6 +163,15 @@ def test_mounted_volume_is_recognized_however_fstab_spells_it(lab: Lab, entry: s
     assert "remove it from /etc/fstab" in lab.fail().output
 
 
+def test_volume_whose_name_is_not_ascii_is_missed_too(lab: Lab) -> None:
+    lab.deploy()
+    lab.set("ETCD_BACKUP_DIR=/données/backups")
+    report(lab, "ok", r"/donn\xc3\xa9es", "/données/backups")
+    assert "not mounted" not in lab.apply().output
+    report(lab, "missing", "/", "/données/backups")
+    assert "belongs on /données, which is not mounted" in lab.fail().output
+
+
 def test_data_directory_that_the_member_creates_itself_needs_no_repair(lab: Lab) -> None:
     lab.deploy()
     lab.world.host(2).reports = {"data-directory": "/var/lib/pyetcd/node2.etcd\n/\nnowhere"}

@@ -224,7 +224,7 @@ def _log_findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterat
             f"log and snapshots: {found.contradiction}",
             _options(*_replace_member(storage), _RESTORE),
         )
-    if (conflict := storage.directory / "member" / CONFLICT).exists():
+    if (conflict := storage.directory / "member" / CONFLICT).exists() and not found.is_forked:
         yield Finding(
             Level.WRONG,
             "two clusters claim this member",

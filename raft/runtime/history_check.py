@@ -71,6 +71,7 @@ class HistoryCheck:
             if isinstance(message, LogSummary):
                 self._compare(envelope.sender, envelope.term, message)
             elif isinstance(message, InstallSnapshot):
+                # A leader sends it only after a response, and its file is already on disk.
                 core.step(envelope)
                 if self._is_from_leader(envelope) and core.log.base == message.meta.id:
                     core.log.adopt_samples(self._leader_samples)

@@ -216,6 +216,11 @@ class DiskStorage:
             files.flush_directory(config.wal_path)
         return bool(marks)
 
+    @staticmethod
+    def is_forked(config: StorageConfig, files: Files | None = None) -> bool:
+        """Return whether `record_fork` has marked the log. Raises OSError."""
+        return _is_marked(files or DiskFiles(), config, FORKED)
+
     @property
     def is_outdated(self) -> bool:
         """Whether the log is marked as outdated. Raises OSError."""

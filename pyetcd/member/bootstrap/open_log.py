@@ -21,7 +21,7 @@ from pyetcd.server.branches.revision_floor import Bump
 from pyetcd.server.cluster.membership import Member
 from pyetcd.server.cluster.peer_pages import Answer
 from pyetcd.server.commands import AddMember, Command, config_change, encode
-from pyetcd.server.startup.data_dir import FIRST_TIME
+from pyetcd.server.startup.data_dir import CONFLICT, FIRST_TIME
 from pyetcd.server.startup.identity import BootstrapError, Identity
 from pyetcd.server.startup.new_id import forget_id
 
@@ -50,7 +50,10 @@ async def open_log(
 
     Raises BootstrapError if the member cannot start, and RaftError or OSError if storage fails.
     """
-    check_conflict(config)
+    # A fork is also recorded as a conflict, but opening the log gives the better message.
+    is_forked = files is None and raft.DiskStorage.is_forked(storage)
+    if not is_forked:
+        check_conflict(config)
     unusable: Exception | None = None
     repairs = config.initial_cluster_state == AUTO and files is None
     repairs = repairs and not config.force_new_cluster
@@ -110,6 +113,9 @@ async def open_log(
         except Yielded as reason:
             record_yield(config, reason)
             raise
+        if is_forked:
+            remove(config.member_dir / CONFLICT)
+            flush_directory(config.member_dir)
         raft.DiskStorage.clear_outdated(storage, files)
         way = way._replace(forced=forced)
     return way, disk, recovered

@@ -308,6 +308,7 @@ lint: $(TOOLS)
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python scripts/tidy.py
+	$(BIN)/python scripts/refill.py --check
 	$(BIN)/python -m scripts.config_docs --check
 	$(BIN)/python scripts/v3_messages.py --check
 	$(BIN)/python scripts/blocking_client.py --check
@@ -319,6 +320,7 @@ lint-workflows: $(LINTERS) $(TOOLS)
 fix: $(TOOLS)
 	$(BIN)/ruff check --fix --exit-zero --quiet $(SOURCES)
 	$(BIN)/ruff format $(SOURCES)
+	$(BIN)/python scripts/refill.py
 
 # Rewrites the golden files; read the diff before you commit it.
 golden: $(TOOLS)

@@ -43,8 +43,8 @@ NAMED = re.compile(r"`([\w/]+\.py)`: `(\w+)`")
 # A link from a name, such as `Client.put`, to the file that defines it.
 LINKED = re.compile(r"\[`(?![\w/]+\.py`)(?:\w+\.)*(\w+)(?:\(\))?`\]\(([^)\s]+\.py)\)")
 PROJECT_PATH = re.compile(r"(?:raft|pyetcd|tests|scripts|examples|docs|deploy)/[\w./-]+")
-# In backticks, or as a line of a block.
-MAKE = re.compile(r"(?:`|^\s+|^\$ )make(?: \w+=\S+)* ([a-z][a-z0-9-]*)")
+# In backticks, or as a line of a block. Prose in a list has less indentation.
+MAKE = re.compile(r"(?:`|^\s{4,}|^\$ )make(?: \w+=\S+)* ([a-z][a-z0-9-]*)")
 # A declaration or an arrow function's parameter in JavaScript.
 JAVASCRIPT_IT = re.compile(r"\b(?:const|let) it\b|\bit\b(?:[\w, \]]*\))? =>")
 

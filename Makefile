@@ -66,7 +66,7 @@ The four commands for a change (CONTRIBUTING.md)
 
 Everyday work
   run                start a cluster of three; COMPILED=1 compiles it first
-  fix                format the code
+  fix                format the code and the Markdown
   setup              install pyetcd and the tools into .venv, and the git hooks
 
 The cluster of `make run`

@@ -34,7 +34,7 @@ from typing import Final
 
 _DOCS: Final = Path(__file__).parents[2] / "docs"
 _BLOCK: Final = re.compile(
-    r"^```(\w+)\n(.*?)^```$|[Pp]ress Ctrl-C in terminal (\w+)|\*\*terminal (\w+)\*\*",
+    r"^```(\w+)\n(.*?)^```$|[Pp]ress\s+Ctrl-C\s+in\s+terminal\s+(\w+)|\*\*terminal\s+(\w+)\*\*",
     re.MULTILINE | re.DOTALL,
 )
 _TERMINAL: Final = re.compile(

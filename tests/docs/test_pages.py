@@ -28,10 +28,11 @@ def test_readme_commands_print_the_documented_output(laptop_reader: Reader) -> N
     laptop_reader.read(f"```python\n{example}```\n", alone=True)
     laptop_reader.read(f"Press Ctrl-C in terminal 1\n```python\n{example}```\n", alone=True)
     laptop_reader.read(members)
-    crash, only_one = re.search("To try a crash, run `(.*?)`.*`(.*?)`", members).groups()
+    prose = " ".join(members.split())
+    crash, only_one = re.search("To try a crash, run `(.*?)`.*?`(.*?)`", prose).groups()
     laptop_reader.read(shell(f"{crash}; wait $(cat node3.pid) || true"))
     laptop_reader.read(members.replace("for n in 1 2 3", only_one))
-    stop = re.search("Stop them with `(.*?)`", members)[1]
+    stop = re.search("Stop them with `(.*?)`", prose)[1]
     laptop_reader.read(shell(f"{stop}; wait"))
 
 

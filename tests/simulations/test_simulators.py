@@ -35,6 +35,7 @@ STARTS = {
     "raft.sim.simulation.limits_of": lambda options: options,
     "scripts.sim.links.check": lambda case, seed: (str(case), case.chaos_seed, seed),
     "scripts.sim.bootstrap.faults.Site": lambda _directory, *parameters: parameters,
+    "scripts.sim.bootstrap.disasters.DisasterSite": lambda _, *parameters: ("forks", *parameters),
     f"{LIVES}.years.Years.run": lambda life, rounds: ("years", life.rng.random(), rounds),
     f"{LIVES}.recoveries.Recoveries.run": lambda life, rounds: (life.rng.random(), rounds),
 }

@@ -451,7 +451,8 @@ class RunningMember:
             # Log the removal again, because users look at the last line to see why a member exited.
             log.error(
                 "the member has shut down, because it has been permanently removed from the cluster"
-                "; delete its data directory"
+                "; delete its data directory, unless another member was started with"
+                " --force-new-cluster, in which case it may hold the only copy of some writes"
             )
 
 

@@ -18,7 +18,6 @@ from pyetcd.testing import Server
 from scripts.harness.page import Reader, blocks, manual_page
 from scripts.harness.processes import free_port, wait_for
 from tests.docs.manual import ROOT, SERVER
-from tests.pyetcd.client.v3.servers import command_of
 from tests.support.other_servers import NGINX, NGINX_CONFIG, needs_nginx
 
 SECONDS = 120
@@ -178,7 +177,11 @@ class Celery(Command):
 def store(request):
     """A cluster's client and members, its `start`, and the variables that lead to it."""
     if request.param != "init":
-        with Server(command=command_of(request.param)) as server:
+        # The etcd 3.5.1 of other tests panics if a worker exits during a read-only transaction.
+        command = "" if request.param == "pyetcd" else shutil.which("etcd")
+        if command is None:
+            pytest.skip("etcd 3.4 is not installed")
+        with Server(command=command) as server:
             yield server.client, [server], server.start, {"ETCDCTL_ENDPOINTS": server.url}
         return
     cluster = request.getfixturevalue("init_cluster")

@@ -13,6 +13,8 @@ README = (ROOT / "README.md").read_text()
 CLUSTER = manual_page("by-hand.md").partition("\n## Run as a systemd service")[0]
 # Starts the single server on which many examples run
 SERVER = "```sh\n# In terminal member:\npyetcd\n```\n```sh\npyetcdctl health --wait\n```\n"
+# The section of testing.md whose examples need an application and a pytest.ini
+WITH_SETTINGS = re.compile(r"(?ms)^## Test an application with settings.*?(?=^## )")
 
 
 def sections(page: str) -> dict[str, str]:

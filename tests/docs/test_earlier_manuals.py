@@ -13,7 +13,7 @@ import trustme
 
 from scripts.harness.page import Reader, blocks
 from scripts.harness.releases import MIXED, RELEASES
-from tests.docs.manual import LOCAL_CLUSTER, ROOT, SERVER, replace_once
+from tests.docs.manual import LOCAL_CLUSTER, ROOT, SERVER, WITH_SETTINGS, replace_once
 from tests.raft.server.certificates import issue
 from tests.releases.selection import case
 
@@ -31,6 +31,7 @@ PAGES = (
     "testing.md",
     "settings.md",
 )
+PYTEST = "python -m pytest -q -p no:asyncio -p pyetcd.pytest_plugin"
 SINCE_1_6 = MIXED[MIXED.index("1.6.0") :]
 # The pages that run in place of one, because they all use the cluster that the first one starts
 CONTINUED = {
@@ -123,6 +124,15 @@ def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path
         page = page.replace(old, new)
     if release == "1.5.0":
         page = on_local_cluster(page)
+    if name == "testing.md" and (section := WITH_SETTINGS.search(page)):
+        application, options, tests = (block.text for block in blocks(section[0]))
+        (shop := tmp_path / "shop").mkdir()
+        (shop / "shop.py").write_text(application)
+        (shop / "pytest.ini").write_text(options)
+        (shop / "settings.toml").write_text('greeting = "Hello"\n')
+        (shop / "checks.py").write_text(tests)
+        reader.read(f"```sh\n(cd shop && {PYTEST} checks.py)\n```\n")
+        page = page.replace(section[0], "")
     code = [block.text for block in blocks(page) if block.language == "python"]
     if name == "settings.md":
         # This block is an excerpt of a program that needs nginx.
@@ -132,7 +142,7 @@ def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path
         imports = "".join(re.findall(r"^(?:import |from pyetcd).*\n", "".join(code), re.MULTILINE))
         for number, text in enumerate(code):
             (tmp_path / f"test_{number or 'config'}.py").write_text(imports + text)
-        reader.read("```sh\npython -m pytest -q -p no:asyncio -p pyetcd.pytest_plugin\n```\n")
+        reader.read(f"```sh\n{PYTEST}\n```\n")
     elif name == "raft-library.md":
         issue(trustme.CA(), tmp_path)
         programs = show(commit, "examples").splitlines()[2:]

@@ -154,9 +154,9 @@ class Celery(Command):
     arguments = "-m celery -A tasks worker --concurrency=1 --max-tasks-per-child=1 --without-mingle"
 
     def start(self) -> None:
-        (self.folder / "queue").mkdir()
-        (self.folder / "results").mkdir()
-        options = {"data_folder_in": "queue", "data_folder_out": "queue", "polling_interval": 0.05}
+        for name in "queue", "outbox", "results":
+            (self.folder / name).mkdir()
+        options = {"data_folder_in": "queue", "data_folder_out": "outbox", "polling_interval": 0.05}
         (self.folder / "celeryconfig.py").write_text(
             f"broker_transport_options = {options}\n"
             f"result_backend = 'file://{self.folder}/results'\n"
@@ -169,8 +169,14 @@ class Celery(Command):
         self.greet()  # Each child runs only one task.
 
     def greet(self) -> str:
-        call = "celery.Celery().send_task('tasks.greet').get(interval=0.05)"
-        return self.output("-c", f"import celery; print({call})")
+        # This broker does not write atomically, and a worker crashes on a half-written message.
+        code = (
+            "import celery, glob, shutil\n"
+            "result = celery.Celery().send_task('tasks.greet')\n"
+            "for path in glob.glob('outbox/*'): shutil.move(path, 'queue')\n"
+            "print(result.get(interval=0.05))"
+        )
+        return self.output("-c", code)
 
 
 @pytest.fixture

@@ -79,3 +79,13 @@ def test_many_terms_leave_the_oldest_and_the_newest_samples():
     samples = all_samples(log_of(range(2, 2002), [700, 2000]))
     assert len(samples) == MAX_SAMPLES
     assert (samples[0].index, samples[-2].index, samples[-1].index) == (1, 1999, 2000)
+
+
+def test_samples_never_reach_beyond_what_is_asked_for_or_what_the_log_has():
+    known = all_samples(log_of([2] * 9))
+    log = Log(base=EntryID(3, 2), commit_index=3, applied_index=3, samples=known)
+    assert all_samples(log) == known[:3]
+    for index in range(4, 11):
+        log.append(Entry(index, 3, NORMAL, b""))
+    assert [sample.index for sample in all_samples(log)] == [1, 2, 3, 4, 5, 6, 10]
+    assert log.samples(2) == known[:2]

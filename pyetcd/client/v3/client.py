@@ -681,8 +681,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
 
         The first run starts at once, and each later one at least `interval_seconds` after the start
         of the previous one, even if that has failed or its program has crashed. After an
-        exception, which is logged, another program gets the next run if there is one. Missed runs
-        are not made up for. The key `NAME.last-run` keeps the schedule.
+        exception, which is logged, another program gets the next run if one is already waiting.
+        Missed runs are not made up for. The key `NAME.last-run` keeps the schedule.
 
         The function receives the leadership, and is cancelled if that is lost or the job is
         stopped. `value` and `ttl_seconds` work as for `run_as_leader`.

@@ -122,7 +122,7 @@ async def open_log(
 
 
 async def _is_refused(config: Config, recovered: raft.Recovered, network: Network) -> bool:
-    """Return whether a member is told to rejoin after a first start that its peers refuse."""
+    """Return whether peers refuse the unconfirmed first start of a member that is now joining."""
     if config.initial_cluster_state == "new" or config.force_new_cluster:
         return False
     identity = (await plan(config, recovered.metadata, network)).identity

@@ -20,7 +20,8 @@ def fit_to_memory(log_bytes: int, memory_limit: int) -> int:
 def fit_to_restart(log_bytes: int, memory_limit: int, free_quota: int) -> int:
     """Return how much of a log a member can read at a restart, beside its data.
 
-    The log may borrow half of the free quota, up to its own share again, to save snapshots.
+    The log may borrow half of the free quota, up to its own share again, so that snapshots are
+    needed less often.
     """
     share = int(MEMORY_SHARE * memory_limit)
     return min(log_bytes, share + min(max(free_quota, 0) // 2, share))

@@ -229,8 +229,8 @@ class Client(BlockingAdmin):
 
         The first run starts at once, and each later one at least `interval_seconds` after the start
         of the previous one, even if that has failed or its program has crashed. After an
-        exception, which is logged, another program gets the next run if there is one. Missed runs
-        are not made up for. The key `NAME.last-run` keeps the schedule.
+        exception, which is logged, another program gets the next run if one is already waiting.
+        Missed runs are not made up for. The key `NAME.last-run` keeps the schedule.
 
         Each run has a new thread, and receives the leadership. If it takes long, it should return
         once `is_held` is false. `value` and `ttl_seconds` work as for `run_as_leader`.

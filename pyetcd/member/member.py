@@ -36,7 +36,7 @@ from pyetcd.member.bootstrap import (
 )
 from pyetcd.member.bootstrap.legacy_ports import without_busy_legacy_ports
 from pyetcd.member.bootstrap.long_log import warn_of_long_log
-from pyetcd.member.bootstrap.succession import record_conflict
+from pyetcd.member.bootstrap.succession import record_fork
 from pyetcd.member.bootstrap.without_data import Waiting
 from pyetcd.member.environment import PRODUCTION, Environment
 from pyetcd.member.initial_root import locking_commands
@@ -384,8 +384,7 @@ class RunningMember:
     def _fail(self, error: BaseException) -> None:
         """Report a fatal error. Safe to call from any thread."""
         if isinstance(error, raft.HistoryForked):
-            # Without this marker, an earlier release would give up the history after a rollback.
-            record_conflict(self.server.config, "it has another history than the leader")
+            record_fork(self.server.config)
         self._die(error)
         try:
             self._loop.call_soon_threadsafe(self._end, error)

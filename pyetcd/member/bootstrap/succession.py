@@ -7,6 +7,7 @@
 """
 
 import asyncio
+import logging
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -14,11 +15,14 @@ from typing import Final
 from pyetcd.base.system.files import flush_directory
 from pyetcd.config import Config
 from pyetcd.member.bootstrap.remote import Network, RemoteCluster, look, same_urls
+from pyetcd.moved import logger_name
 from pyetcd.protocol.majority import is_majority
 from pyetcd.server.cluster.membership import MAX_EXACT_ID, Member, Membership
 from pyetcd.server.startup.data_dir import CONFLICT
 from pyetcd.server.startup.identity import BootstrapError, Identity
 from raft.transport.handshake import Hello
+
+log = logging.getLogger(logger_name(__name__))
 
 # Timeout for each step of fetching a peer's member list.
 _LOOK_SECONDS: Final = 4.0
@@ -87,11 +91,31 @@ def record_conflict(config: Config, rival: str) -> BootstrapError:
         return BootstrapError(rival)
     path = config.member_dir / CONFLICT
     try:
-        path.write_text(rival)
-        flush_directory(path.parent)
+        _write_marker(path, rival)
     except OSError as error:
         return BootstrapError(f"{rival}; do not restart it, since {path} is missing: {error}")
     return _conflict(path, rival)
+
+
+def record_fork(config: Config) -> None:
+    """Keep earlier releases from starting on a forked history, which they would overwrite."""
+    if config.is_in_memory:
+        return
+    path = config.member_dir / CONFLICT
+    try:
+        _write_marker(path, "it has another history than the leader")
+    except OSError as error:
+        log.error(
+            "cannot write %s: %s; copy the data directory before you start this member again,"
+            " because an earlier release of pyetcd would overwrite its history",
+            path,
+            error,
+        )
+
+
+def _write_marker(path: Path, reason: str) -> None:
+    path.write_text(reason)
+    flush_directory(path.parent)
 
 
 def check_conflict(config: Config) -> None:

@@ -15,13 +15,13 @@ from pyetcd.config import Config, parse
 from pyetcd.member.bootstrap import BootstrapError, Hooks, Start, open_log
 from pyetcd.member.bootstrap.force_claim import Claim, Forcing
 from pyetcd.member.bootstrap.founding import QUIET_SECONDS
-from pyetcd.member.bootstrap.succession import record_conflict
+from pyetcd.member.bootstrap.succession import record_conflict, record_fork
 from pyetcd.member.initial_root import locking_commands
 from pyetcd.server import commands
 from pyetcd.server.branches.revision_floor import Revisions
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.cluster.peer_pages import Answer
-from pyetcd.server.startup.data_dir import FIRST_TIME
+from pyetcd.server.startup.data_dir import CONFLICT, FIRST_TIME
 from pyetcd.server.startup.new_id import saved_id
 from tests.pyetcd.member.bootstrap.world import NAMES, PEERS, RUNNING, A, B, C, World
 from tests.support.virtual_time import virtual
@@ -187,6 +187,22 @@ async def test_no_flag_starts_a_member_that_has_met_a_rival(tmp_path: Path, flag
     record_conflict(configure(tmp_path), "a rival")
     with pytest.raises(BootstrapError, match="two clusters claim"):
         await start(World(), tmp_path, flag)
+
+
+def test_fork_is_marked_for_earlier_releases_or_else_the_log_says_so(
+    tmp_path: Path, caplog
+) -> None:
+    config = configure(tmp_path)
+    record_fork(config)
+    (message,) = caplog.messages
+    assert message.startswith(f"cannot write {config.member_dir / CONFLICT}: ")
+    assert "copy the data directory" in message
+
+    caplog.clear()
+    config.member_dir.mkdir()
+    record_fork(config)
+    assert (config.member_dir / CONFLICT).exists()
+    assert not caplog.messages
 
 
 def data_in(directory: Path) -> dict[str, bytes]:

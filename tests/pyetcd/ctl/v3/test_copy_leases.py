@@ -108,6 +108,23 @@ def test_repeated_copy_gets_the_new_time(etcd, ctl, command):
     assert etcd.client.get("new/token") is not None
 
 
+@pytest.mark.parametrize("verb", ["cp", "mv"])
+def test_leased_key_that_replaces_a_permanent_one_still_expires(etcd, ctl, verb):
+    etcd.client.put("app/token", "", ttl_seconds=600)
+    etcd.client.put("new/token", "")
+    assert ctl(f"{verb} --prefix --overwrite app/ new/")[0] == 0
+    etcd.advance(700)
+    assert leases(etcd, "new/") == {}
+
+
+def test_copies_in_every_transaction_get_a_lease(etcd, ctl, monkeypatch):
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 1)
+    for name in "abc":
+        etcd.client.put(f"app/{name}", "", ttl_seconds=600)
+    assert "in 3 transactions" in ctl("cp --prefix app/ new/")[2]
+    assert [name for name, lease in leases(etcd, "new/").items() if lease] == ["a", "b", "c"]
+
+
 def test_released_lock_is_not_undeleted_while_its_lease_lives(etcd, ctl):
     lease = etcd.client.lease_grant(600)
     for key, code in (f"job/{lease:x}", 1), ("web/address", 0):

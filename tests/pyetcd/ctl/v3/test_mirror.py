@@ -214,6 +214,18 @@ def wait_for_key(server: Server, key: str) -> None:
 
 
 @pytest.mark.slow
+def test_running_mirror_copies_a_lock_while_it_is_held(source, destination) -> None:
+    with following(source, destination):
+        with source.client.lock("job") as lock:
+            fill(source, "held")
+            wait_for_key(destination, "held")
+            assert [*contents(destination, "job/")] == [lock.key]
+        fill(source, "released")
+        wait_for_key(destination, "released")
+        assert contents(destination, "job/") == {}
+
+
+@pytest.mark.slow
 def test_deletion_of_many_keys_keeps_the_others(source, destination) -> None:
     """More deletions than a transaction can have become a few ranges."""
     with following(source, destination):

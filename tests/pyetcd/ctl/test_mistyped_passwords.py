@@ -42,6 +42,21 @@ def test_password_after_a_user_name_is_not_sent(tmp_path, monkeypatch, capfd, ap
     assert "hush" not in records()
 
 
+def test_password_is_not_sent_either_if_the_caller_may_not_list_users(tmp_path, monkeypatch):
+    monkeypatch.setenv("ETCDCTL_API", "3")
+
+    def records() -> str:
+        return "".join(file.read_text() for file in tmp_path.rglob("*") if file.is_file())
+
+    with Server(f"--audit-log-output={tmp_path}", "--audit-log") as server:
+        server.client.user_add("app", "hush")
+        server.enable_auth("secret")
+        assert run(["--endpoints", server.url, "--user=app:hush", "user", "delete", "app:hush"])
+        server.client.user_add("marker", "other")
+        wait_for(lambda: "marker" in records(), 20, "the last record")
+    assert "hush" not in records()
+
+
 def test_existing_user_may_have_a_colon_in_its_name(etcd, monkeypatch):
     monkeypatch.setenv("ETCDCTL_API", "3")
     etcd.client.user_add("system:node", "old")

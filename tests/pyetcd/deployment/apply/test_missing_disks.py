@@ -6,7 +6,7 @@ import pytest
 
 from pyetcd.config.served import cluster_line
 from pyetcd.deployment.apply.health import Issue
-from tests.pyetcd.deployment.apply.lab import Lab
+from tests.pyetcd.deployment.apply.lab import Lab, members, source
 
 pytestmark = pytest.mark.slow
 
@@ -111,6 +111,17 @@ def test_member_without_its_data_volume_fails_the_run_until_the_record_is_delete
     del host.facts["mounts"]
     lab.apply()
     assert host.facts["mounts"] == f"{data}\t/"
+
+
+def test_member_without_its_wal_volume_fails_the_run(lab: Lab) -> None:
+    lab.init(members(1, 2, 3))
+    lab.set("ETCD_WAL_DIR=/fast/wal")
+    lab.apply(source("1.5"))
+    host = lab.world.host(2)
+    host.reports = {"wal-directory": "/fast/wal\n/fast\nok"}
+    lab.apply()
+    host.reports = {"wal-directory": "/fast/wal\n/\nok"}
+    assert "/fast/wal belongs on /fast, which is not mounted" in lab.fail().output
 
 
 @pytest.mark.parametrize(("state", "is_created"), [("missing", True), ("nowhere", False)])

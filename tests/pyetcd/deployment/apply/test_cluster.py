@@ -156,6 +156,17 @@ def test_a_refusal_on_the_members_own_machine_ends_the_search_for_a_route() -> N
     assert not other.relay.called
 
 
+@pytest.mark.slow
+def test_a_relay_does_not_report_other_errors_as_refusals() -> None:
+    pipe = subprocess.PIPE
+    with (
+        subprocess.Popen([sys.executable, "-IS", relay.__file__], stdin=pipe, stdout=pipe) as far,
+        pytest.raises(OSError, match=r"broken pipe|not connected") as caught,
+    ):
+        Relay(far).exchange(b"before connecting")
+    assert not isinstance(caught.value, ConnectionRefusedError)
+
+
 def test_the_leader_reports_the_health_or_else_another_ready_member(
     etcd: Server, url: str, read: Read, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -231,6 +231,16 @@ def test_key_that_was_written_by_hand_counts_as_a_run(site, workers, value):
     assert site.within(0.4, lambda: workers.starts)
 
 
+def test_lease_of_a_key_that_was_written_by_hand_is_not_revoked(site, workers):
+    lease = workers.call("lease_grant", 100)
+    for key in KEY, "other":
+        workers.call("put", key, "", lease=lease)
+    workers.add(4)
+    site.run(1)
+    assert workers.call("get", KEY).lease != lease
+    assert workers.call("get", "other") is not None
+
+
 @pytest.mark.parametrize("value", ["", '{"interval_seconds": 4}'])
 def test_record_without_a_lease_keeps_the_schedule_through_deployments(site, workers, value):
     workers.call("put", KEY, value)

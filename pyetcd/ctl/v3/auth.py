@@ -133,12 +133,13 @@ def add_user(
 @pass_settings
 def passwd(settings: Settings, name: str, interactive: bool) -> None:
     """Change a user's password."""
-    if ":" in name:  # before the prompt, which shows the name
-        with_cluster(settings, lambda cluster: _check_name(cluster, name))
-    password = _new_password(name, interactive)
+    # What follows a colon may be a password, so the prompt does not show it.
+    shown, colon, _ = name.partition(":")
+    password = _new_password(f"{shown}:..." if colon else name, interactive)
     request = auth_service.AuthUserChangePasswordRequest(name, password)
 
     async def change(cluster: ClusterClient) -> None:
+        await _check_name(cluster, name)
         await _change(cluster, request, "Password updated")
         if name == "root" and password and await _v2_rejects(cluster, Credentials(name, password)):
             click.echo(f"Warning: {V2_ROOT_IS_SEPARATE}", err=True)

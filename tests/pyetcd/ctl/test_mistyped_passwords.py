@@ -69,6 +69,27 @@ def test_existing_user_may_have_a_colon_in_its_name(etcd, monkeypatch):
         assert run(["--endpoints", etcd.url, "user", *command.format("system:node").split()]) == 0
 
 
+def test_name_with_a_colon_changes_neither_the_order_nor_the_number_of_passwords(etcd, monkeypatch):
+    monkeypatch.setenv("ETCDCTL_API", "3")
+    etcd.client.user_add("system:node", "old")
+    etcd.enable_auth("secret")
+    lines = iter(["new", "secret"])
+    for module in "settings", "v3.auth":
+        monkeypatch.setattr(f"pyetcd.ctl.{module}.read_line", lambda: next(lines))
+    ctl = ["--endpoints", etcd.url]
+    assert run([*ctl, "--user=root", "user", "passwd", "system:node", "--interactive=false"]) == 0
+    assert run([*ctl, "--user=system:node", "--password=new", "user", "get", "system:node"]) == 0
+
+
+def test_prompt_does_not_show_a_password_after_the_name(etcd, monkeypatch, capfd):
+    monkeypatch.setenv("ETCDCTL_API", "3")
+    monkeypatch.setattr("pyetcd.ctl.settings.read_line", lambda: "new")
+    monkeypatch.setattr("sys.stdin.isatty", lambda: False)
+    assert run(["--endpoints", etcd.url, "user", "passwd", "app:hush"]) != 0
+    printed = "".join(capfd.readouterr())
+    assert ("Password of app" in printed, "hush" in printed) == (True, False)
+
+
 @pytest.mark.parametrize(
     "command",
     [

@@ -200,6 +200,7 @@ def test_folder_with_a_running_program_is_copied_without_its_lease(etcd, page, a
     page.get_by_label("New name").fill("new/")
     page.get_by_role("button", name=f"Preview {action}").click()
     page.get_by_text("will get a new lease with the time that is left").wait_for()
+    page.get_by_text("The new values will expire with that lease.").wait_for()
     page.get_by_role("button", name="replacing 1").click()
     page.get_by_role("button", name="Open the new folder").wait_for()
     leases = {kv.key: kv.lease for kv in etcd.client.get_prefix("").kvs}

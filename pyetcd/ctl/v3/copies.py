@@ -143,7 +143,10 @@ def _notes(leased: int, seconds: int, in_use: int, locks: int) -> Iterator[str]:
             " no program renews it"
         )
     if in_use:
-        yield f"keeping the lease of {counted(in_use)} at the target, which a program may be using"
+        yield (
+            f"keeping the lease of {counted(in_use)} at the target, which a program may be using;"
+            " the new values expire with it"
+        )
     if locks:
         yield f"leaving {counted(locks)} of locks or elections in place"
 

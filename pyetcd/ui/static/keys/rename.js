@@ -78,6 +78,7 @@ async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {
     `${keys(groups.length)} will be ${verb}${replacing}.`,
     leased && `${keys(leased)} will get a new lease with the time that is left, which no program renews.`,
     inUse && `${keys(inUse)} at the target will keep the current lease, which a program may be using.`,
+    inUse && "The new values will expire with that lease.",
     locks.length && `${keys(locks.length)} of locks or elections will stay in place.`,
     !isAtomic(groups) && ABOUT_STEPS,
   ];

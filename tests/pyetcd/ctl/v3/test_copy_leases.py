@@ -93,6 +93,12 @@ def test_copying_a_folder_back_keeps_the_leases_of_its_programs(etcd):
     check_copy_back(etcd)
 
 
+def test_move_onto_a_leased_key_says_that_the_value_expires_with_it(etcd, ctl):
+    etcd.client.put("app/a", "new", ttl_seconds=9000)
+    etcd.client.put("new/a", "old", ttl_seconds=20)
+    assert "the new values expire with it" in ctl("mv --prefix --overwrite app/ new/")[2]
+
+
 @pytest.mark.slow
 def test_leases_are_also_kept_on_etcd():
     with Server(command=command_of("etcd")) as server:

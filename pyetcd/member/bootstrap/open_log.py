@@ -59,6 +59,11 @@ async def open_log(
     repairs = repairs and not config.force_new_cluster
     opened: tuple[raft.DiskStorage, raft.Recovered] | None = None
     if raft.DiskStorage.exists(storage, files):
+        if files is None and not storage.directory.exists():
+            raise BootstrapError(
+                f"{storage.wal_path} has a log, but the data directory {storage.directory} is"
+                " missing; put it back, or to start without data, move that log away too"
+            )
         try:
             check_yield(config)
             opened = raft.DiskStorage.open(storage, files, allow_outdated=config.force_new_cluster)

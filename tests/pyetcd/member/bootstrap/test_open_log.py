@@ -205,6 +205,26 @@ def test_fork_is_marked_for_earlier_releases_or_else_the_log_says_so(
     assert not caplog.messages
 
 
+@pytest.mark.parametrize("flag", [AUTO, FORCE, "--initial-cluster-state=new"])
+@virtual
+async def test_separate_log_is_kept_until_its_data_directory_is_back(tmp_path: Path, flag) -> None:
+    data, away = tmp_path / "data", tmp_path / "away"
+    storage = raft.StorageConfig(data, wal_directory=tmp_path / "wal", segment_bytes=4096)
+
+    async def open_with(*flags: str) -> list[raft.Entry]:
+        with ExitStack() as closing:
+            config = configure(data, f"--wal-dir={storage.wal_path}", *flags)
+            _, _, recovered = await open_log(config, storage, None, World().network(), closing)
+        return recovered.entries
+
+    entries = await open_with()
+    data.rename(away)
+    with pytest.raises(BootstrapError, match=r"has a log, but the data directory .* is missing"):
+        await open_with(flag)
+    away.rename(data)
+    assert await open_with() == entries
+
+
 def data_in(directory: Path) -> dict[str, bytes]:
     paths = directory.glob("member/*/*")
     return {path.name: path.read_bytes() for path in paths if path.suffix in (".wal", ".snap")}

@@ -173,6 +173,21 @@ def test_malformed_frame_is_rejected_with_the_reason(data: bytes, problem: str) 
         decode_envelopes(data)
 
 
+@pytest.mark.parametrize(
+    ("rows", "problem"),
+    [
+        (None, "expected an array of arrays"),
+        (((1, 1, 0), 7), "expected an array of arrays"),
+        (((1, 1, 0), (2, 1)), "expected an array of arrays"),
+        (((1, 1, 0), (5, 1, 0), (4, 1, 0)), "not in the order of a log"),
+        (((1, 1, 0), (2, 3, 0), (3, 2, 0)), "not in the order of a log"),
+    ],
+)
+def test_malformed_samples_are_rejected_with_the_reason(rows: object, problem: str) -> None:
+    with pytest.raises(DecodeError, match=problem):
+        codec.decode_samples(rows)
+
+
 def test_frame_over_the_size_limit_is_rejected() -> None:
     size = codec.MAX_FRAME_BYTES + 1
     with pytest.raises(DecodeError, match=f"frame of {size} bytes"):

@@ -207,6 +207,13 @@ def test_old_copy_does_not_commit_entries_that_were_replaced_since(message):
     assert follower.core.log.commit_index == 3
 
 
+@pytest.mark.parametrize("message", [Heartbeat(4, 0), CommitTo(4)])
+def test_entries_of_an_earlier_term_that_the_leader_has_too_are_committed(message):
+    follower, leader = Peer(1, "2 2a 2b", commit=1), Peer(2, "2 2a 2b").elected()
+    leader.tell(follower, message)
+    assert follower.core.log.commit_index == 4
+
+
 def test_replaced_entries_are_committed_once_the_leader_has_sent_them():
     follower, leader = Peer(1, "2 2a 2x 2y 2z", commit=2), Peer(2, "2 2a 3 3b").elected()
     leader.tell(follower, Append(3, 2, 5, leader.core.log.slice(4, 0)), CommitTo(4))

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from raft import ADD_VOTER, Change, ConfigChange, Envelope, Leadership, ProposalDropped, Stopped
-from raft.errors import NotLeader
+from raft.errors import HistoryForked, NotLeader
 from raft.messages import (
     Append,
     CommitTo,
@@ -22,6 +22,7 @@ from raft.messages import (
     ReadIndex,
 )
 from raft.runtime.disk_threads import DiskThread
+from raft.storage.disk import DiskStorage, StorageConfig
 from raft.storage.snapshots import read_snapshot
 from raft.types import NORMAL, Entry, Sample, SnapshotMeta
 from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World, in_loop
@@ -559,4 +560,42 @@ async def test_samples_survive_a_restart_after_a_snapshot_from_the_leader(tmp_pa
     await world.stop()
     restarted = World(tmp_path)
     assert restarted.recovered.samples == samples
+    await restarted.stop()
+
+
+@in_loop
+async def test_node_sends_its_summary_on_a_new_connection(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    world.node.report_reachable(3)
+    assert [sent.recipient for sent in world.sent if isinstance(sent.message, LogSummary)] == [3]
+    await world.stop()
+
+
+@pytest.mark.parametrize("can_mark", [True, False])
+@in_loop
+async def test_fork_is_recorded_or_else_the_log_says_so(tmp_path: Path, caplog, can_mark):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
+    await until(lambda: world.node.core.log.stable_index == 2)
+    world.files.fails_creates = not can_mark
+    summary = LogSummary(2, [Sample(1, 1, 0), Sample(2, 3, 31)], is_leader=True, wants_reply=False)
+    world.node.receive([Envelope(3, 1, 3, summary)])
+    await until(lambda: world.failures)
+    assert isinstance(world.failures.pop(), HistoryForked)
+    await world.stop()
+    assert DiskStorage.is_forked(StorageConfig(world.directory)) == can_mark
+    assert ("as forked; do not reuse it" in caplog.text) != can_mark
+
+
+@in_loop
+async def test_samples_survive_a_restart_after_a_snapshot_of_its_own(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
+    await until(lambda: world.node.core.log.stable_index == 2)
+    await world.saves_snapshot()
+    samples = world.node.core.log.samples(2)
+    await world.stop()
+    restarted = World(tmp_path)
+    assert restarted.node.core.log.samples(2) == samples
+    assert samples[-1].checksum
     await restarted.stop()

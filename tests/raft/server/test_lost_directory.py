@@ -15,6 +15,7 @@ from raft import (
     RaftError,
     StorageConfig,
     force_new_cluster,
+    inspect_storage,
 )
 from raft.runtime import disk_threads
 from tests.raft.server.server_cluster import running
@@ -137,3 +138,14 @@ async def test_server_whose_commands_the_others_have_lost_stops_and_can_be_force
             await cluster.start(3)
         force_new_cluster(tmp_path / "3")
         assert await (await cluster.start(3)).propose(b"0") == 101
+
+
+@pytest.mark.slow
+@pytest.mark.asyncio
+async def test_stop_saves_the_commit_index_so_that_a_later_loss_is_noticed(tmp_path) -> None:
+    async with running(tmp_path, 1, 2, 3) as cluster:
+        await cluster.servers[1].propose(b"1")
+        commit_index = cluster.servers[1].status().commit_index
+        await cluster.stop(1)
+    found = inspect_storage(StorageConfig(tmp_path / "1"))
+    assert found.recovered.hard_state.commit >= commit_index

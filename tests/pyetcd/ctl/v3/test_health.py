@@ -270,6 +270,36 @@ async def test_gravest_description_of_a_problem_is_kept(ctl: Ctl, step: int) -> 
     assert (code, [found["severity"] for found in verdict["issues"]]) == (2, ["critical"])
 
 
+async def test_all_issues_of_one_check_and_member_are_kept(ctl: Ctl) -> None:
+    issues = [issue("certificate", "b") | {"text": port} for port in ("client", "peer")]
+    _, verdict = await combined(ctl, [verdict_of("a"), verdict_of("b", *issues)])
+    assert texts(verdict) == ["client", "peer"]
+
+
+@pytest.mark.parametrize(
+    ("check", "tolerance", "is_isolated"),
+    [("no_progress", -1, True), ("no_leader", 0, True), ("no_report", 0, False)],
+)
+async def test_member_is_isolated_if_it_lacks_either_the_leader_or_working_writes(
+    ctl: Ctl, check: str, tolerance: int, is_isolated: bool
+) -> None:
+    other = verdict_of(
+        "b", issue("member_down", "a"), issue(check, ""), failure_tolerance=tolerance
+    )
+    _, verdict = await combined(ctl, [verdict_of("a", failure_tolerance=0), other])
+    assert ("member_down of a" in texts(verdict)) != is_isolated
+
+
+async def test_no_member_counts_as_isolated_if_none_sees_a_leader(ctl: Ctl) -> None:
+    lost = issue("no_quorum", "", "critical")
+    verdicts = [
+        verdict_of(name, lost, issue("member_down", peer), failure_tolerance=-1)
+        for name, peer in ("ab", "ba")
+    ]
+    _, verdict = await combined(ctl, verdicts)
+    assert texts(verdict) == ["member_down of a", "member_down of b", "no_quorum of "]
+
+
 async def test_isolated_member_keeps_its_own_issues_but_does_not_blame_the_others(ctl: Ctl) -> None:
     issues = issue("no_quorum", "", "critical"), issue("disk_full", "b", "critical")
     isolated = verdict_of("b", *issues, issue("member_down", "a"), failure_tolerance=-1)
@@ -290,6 +320,17 @@ async def test_endpoints_of_different_clusters_fail_unless_the_difference_passes
     assert (code, verdict["summary"]) == (2, "The endpoints belong to different clusters.")
     assert [issue["check"] for issue in verdict["issues"]] == ["different_clusters"]
     assert (await combined(ctl, [first, other], [first, same]))[0] == 0
+
+
+@pytest.mark.parametrize("position", range(3))
+async def test_odd_endpoint_is_found_in_any_position(
+    ctl: Ctl, monkeypatch: pytest.MonkeyPatch, position: int
+) -> None:
+    monkeypatch.setattr(health, "_CONFIRMATION_SECONDS", 0)
+    verdicts = [verdict_of(name, failure_tolerance=0) for name in "ab"]
+    verdicts.insert(position, verdict_of("odd", start_times={"a": 1.0, "b": 2.5}))
+    code, verdict = await combined(ctl, verdicts, verdicts)
+    assert (code, verdict["issues"][0]["text"].count("(odd)")) == (2, 2)
 
 
 @pytest.mark.parametrize(

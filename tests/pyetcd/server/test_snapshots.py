@@ -1,5 +1,7 @@
 """The log that a restart must replay stays within its share of the memory, or the member knows."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from pyetcd.protocol.messages.rpc import PutRequest
@@ -65,6 +67,21 @@ def test_small_keys_delay_a_snapshot_by_their_cost_rather_than_their_bytes():
         propose(cluster.leader, PutRequest(b"%d" % number))
     cluster.run(0.5)
     assert write(cluster, 80) > 15
+
+
+def test_large_keys_do_not_excuse_the_cost_of_small_entries():
+    cluster = full_member(5, UNLIMITED)
+    # The history of these writes adds a little to the third of the snapshot.
+    assert write(cluster, 500) < 1.25 * 200_000 / 3 / 200
+
+
+def test_failed_snapshot_is_not_retried_with_every_write(monkeypatch):
+    cluster = full_member()
+    node = cluster.leader.server.node
+    monkeypatch.setattr(node, "save_snapshot", Mock(wraps=node.save_snapshot))
+    cluster.servers[1].disk.is_full = True
+    write(cluster, SHARE_ENTRIES + 10)
+    assert node.save_snapshot.call_count == 1
 
 
 @pytest.mark.slow

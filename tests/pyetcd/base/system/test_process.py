@@ -15,6 +15,7 @@ from typing import NoReturn
 import pytest
 
 from pyetcd.base.system.process import (
+    connection_limit,
     descriptor_limit,
     memory_limit,
     notify_service_manager,
@@ -138,3 +139,8 @@ def test_denied_getrlimit_falls_back_to_the_default_limits(monkeypatch: pytest.M
     monkeypatch.setattr(resource, "getrlimit", refuse)
     raise_descriptor_limit()
     assert (descriptor_limit(), memory_limit()) == (1024, 2**64 - 1)
+
+
+@pytest.mark.parametrize(("descriptors", "connections"), [(128, 64), (1024, 874)])
+def test_clients_leave_descriptors_for_the_members_own_files(descriptors, connections) -> None:
+    assert connection_limit(descriptors) == connections

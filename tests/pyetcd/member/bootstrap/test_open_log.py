@@ -205,6 +205,43 @@ def test_fork_is_marked_for_earlier_releases_or_else_the_log_says_so(
     assert not caplog.messages
 
 
+@virtual
+async def test_forked_member_starts_only_once_a_new_cluster_is_forced(tmp_path: Path) -> None:
+    await start(World(), tmp_path)
+    disk, _ = raft.DiskStorage.open(raft.StorageConfig(tmp_path))
+    disk.record_fork()
+    disk.close()
+    record_fork(configure(tmp_path))
+    before = data_in(tmp_path)
+    for flags in [], [AUTO]:
+        with pytest.raises(raft.HistoryForked):
+            await start(World(), tmp_path, *flags)
+    assert data_in(tmp_path) == before
+    assert await start(World(), tmp_path, FORCE) == await start(World(), tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("flag", "has_run", "is_kept"),
+    [(AUTO, True, False), (AUTO, False, True), (f"{AUTO} {FORCE}", True, True)],
+)
+@virtual
+async def test_unused_log_is_given_up_only_if_a_peer_has_seen_the_member_run(
+    tmp_path: Path, flag: str, has_run: bool, is_kept: bool
+) -> None:
+    first = await start(World(), tmp_path)
+    world, cluster = World(), Membership(FLAGS.id, dict(FLAGS.members))
+    own = FLAGS.in_order()[0]
+    if has_run:
+        cluster.members[own.id] = own._replace(client_urls=("http://1.0.0.1:2",))
+    world.serve(cluster, SECOND, THIRD)
+    # An empty member waits to be admitted, and a forced start is refused beside running peers.
+    with suppress(TimeoutError, BootstrapError):
+        await asyncio.wait_for(start(world, tmp_path, *flag.split()), 30)
+    assert raft.DiskStorage.exists(raft.StorageConfig(tmp_path)) == is_kept
+    if is_kept:
+        assert (await start(World(), tmp_path))[: len(first)] == first
+
+
 @pytest.mark.parametrize("flag", [AUTO, FORCE, "--initial-cluster-state=new"])
 @virtual
 async def test_separate_log_is_kept_until_its_data_directory_is_back(tmp_path: Path, flag) -> None:

@@ -90,8 +90,9 @@ def test_damaged_file_is_ignored_with_a_warning(config, caplog):
 def test_log_that_has_lost_its_newest_file_is_refused_until_the_loss_is_accepted(config):
     save(config, meta(20))
     max(config.wal_path.glob("*.wal")).unlink()
-    with pytest.raises(raft.Unrecoverable, match=f"newest file is missing.*{config.samples_path}"):
+    with pytest.raises(raft.Unrecoverable, match="newest file is missing") as refusal:
         recover(config)
+    assert str(config.samples_path) in str(refusal.value)
     assert "newest file is missing" in str(raft.inspect_storage(config).contradiction)
     config.samples_path.unlink()
     assert recover(config).snapshot == meta(20)

@@ -123,7 +123,8 @@ def test_killed_etcd_member_is_replaced_by_pyetcd(tmp_path: Path, etcd: Etcd) ->
 def test_users_migrate_in_both_directions(tmp_path: Path, etcd: Etcd) -> None:
     path = tmp_path / "file"
     (tmp_path / "pyetcd").mkdir()
-    with Cluster(tmp_path / "pyetcd", size=1) as first:
+    # On a busy machine, a login at the default cost can exceed etcdctl's dial timeout.
+    with Cluster(tmp_path / "pyetcd", size=1, flags=["--bcrypt-cost=4"]) as first:
         control = Control(etcd, first.members[0])
         add_users(control)
         control.run("snapshot", "save", path, user="root:secret")

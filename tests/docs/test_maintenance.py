@@ -151,7 +151,8 @@ def test_reboot_finishes_without_a_quorum(
 def test_secret_is_erased_from_the_data_and_the_backups(deployed: Administrator) -> None:
     admin, search = deployed, "grep -rl hunter2 /var/lib/pyetcd /var/backups/pyetcd"
     admin.run("pyetcdctl put color red\npyetcdctl put app/token hunter2")
-    admin.everywhere(search)
+    # The put needs only a quorum, so one member may write it later.
+    admin.everywhere(f"until {search}; do sleep 0.2; done")
     admin.run("\n".join(ERASE))
     admin.everywhere(DELETE_DATA)
     for host in HOSTS:

@@ -57,7 +57,9 @@ def test_release_1_5_restores_every_promised_write_or_fails(seed: int, tmp_path:
 
     def restore(locations: list[Path]) -> list[bytes] | None:
         shutil.rmtree(target, ignore_errors=True)
-        command = [sys.executable, "-m", "pyetcd.ctl", "snapshot", "restore", *locations]
+        # Every release asks to omit a location that has changes, but no full backup yet.
+        usable = [location for location in locations if any(location.glob("*.db"))]
+        command = [sys.executable, "-m", "pyetcd.ctl", "snapshot", "restore", *usable]
         outcome = subprocess.run(
             [*command, "--data-dir", target], env=environment, cwd=tmp_path, capture_output=True
         )

@@ -7,6 +7,7 @@ import pytest
 from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server import snapshots
 from pyetcd.server.memory.budget import UNLIMITED
+from pyetcd.server.memory.log_size import fit_to_restart
 from raft.runtime.snapshot_policy import RETRY_SECONDS
 from scripts.sim import Load
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
@@ -59,6 +60,10 @@ def test_large_state_without_a_limit_waits_for_a_third_of_its_size():
 def test_log_borrows_half_of_the_free_quota_up_to_another_share(free_shares, shares):
     cluster = full_member(free_quota=free_shares * SHARE_BYTES)
     assert write(cluster, 20, 1000) == pytest.approx(shares * SHARE_BYTES / 1250, abs=1.5)
+
+
+def test_data_above_the_quota_does_not_shrink_the_share_of_the_log():
+    assert fit_to_restart(10**9, 16 * SHARE_BYTES, -4 * SHARE_BYTES) == SHARE_BYTES
 
 
 def test_small_keys_delay_a_snapshot_by_their_cost_rather_than_their_bytes():

@@ -270,6 +270,12 @@ async def test_gravest_description_of_a_problem_is_kept(ctl: Ctl, step: int) -> 
     assert (code, [found["severity"] for found in verdict["issues"]]) == (2, ["critical"])
 
 
+async def test_unknown_status_is_passed_on_with_its_issues(ctl: Ctl) -> None:
+    verdicts = [verdict_of("a", issue("slow_disk", "a"), status="degraded")]
+    code, verdict = await combined(ctl, verdicts)
+    assert (code, verdict["status"], texts(verdict)) == (3, "degraded", ["slow_disk of a"])
+
+
 async def test_all_issues_of_one_check_and_member_are_kept(ctl: Ctl) -> None:
     issues = [issue("certificate", "b") | {"text": port} for port in ("client", "peer")]
     _, verdict = await combined(ctl, [verdict_of("a"), verdict_of("b", *issues)])

@@ -18,8 +18,10 @@ import pytest
 
 from scripts.harness.page import Network
 
+# Whichever test comes first on a new machine also waits for the image to be built.
 _SYSTEMD: Final = pytest.param(
-    "systemd", marks=[pytest.mark.slow, pytest.mark.extended, pytest.mark.systemd]
+    "systemd",
+    marks=[pytest.mark.slow, pytest.mark.extended, pytest.mark.systemd, pytest.mark.timeout(1500)],
 )
 # A test without either of these marks runs only on the stand-ins.
 on_both: Final = pytest.mark.parametrize("machines", ["stand_ins", _SYSTEMD], indirect=True)

@@ -85,7 +85,6 @@ def test_cluster_can_be_installed_without_apply(admin: Administrator, machines: 
     assert admin.run("pyetcd apply --source ../../clone").count("compiling") == 3
 
 
-@pytest.mark.timeout(900)
 @on_systemd
 def test_archive_can_be_installed_without_apply(admin: Administrator, machines: Machines) -> None:
     machines.boot(*HOSTS[1:])
@@ -94,7 +93,6 @@ def test_archive_can_be_installed_without_apply(admin: Administrator, machines: 
     check_release(admin, machines.archive())
 
 
-@pytest.mark.timeout(900)
 @on_systemd
 def test_archive_runs_as_a_service_without_init(admin: Administrator, machines: Machines) -> None:
     pages = [

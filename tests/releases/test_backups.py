@@ -57,7 +57,7 @@ def test_release_1_5_restores_every_promised_write_or_fails(seed: int, tmp_path:
 
     def restore(locations: list[Path]) -> list[bytes] | None:
         shutil.rmtree(target, ignore_errors=True)
-        # Every release asks to omit a location that has changes, but no full backup yet.
+        # 1.5 refuses a location that has changes but no full backup yet, and says to omit it.
         usable = [location for location in locations if any(location.glob("*.db"))]
         command = [sys.executable, "-m", "pyetcd.ctl", "snapshot", "restore", *usable]
         outcome = subprocess.run(

@@ -32,9 +32,12 @@ class PeerEvents:
     def hold(self) -> None:
         """Keep messages from the node until `release`, so that it neither votes nor follows."""
         self._held = deque(maxlen=_HELD_BATCHES)
+        # After a restart, a snapshot would count as proof that the member has taken part in Raft.
+        self._server.snapshots.is_suspended = True
 
     def release(self) -> None:
         held, self._held = self._held, None
+        self._server.snapshots.is_suspended = False
         for envelopes in held or ():
             self.on_envelopes(envelopes)
 

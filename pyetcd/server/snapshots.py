@@ -54,6 +54,8 @@ class MemberSnapshots(SnapshotPolicy):
         self._replayed_index = 0
         # The newest snapshot at the time of the last failure, or None if none has failed
         self._stuck_index: int | None = None
+        # While this is set, no snapshot starts, however urgent it is.
+        self.is_suspended = False
 
     def request(self) -> None:
         """Save a snapshot soon, however short the log is."""
@@ -90,7 +92,7 @@ class MemberSnapshots(SnapshotPolicy):
         # A snapshot in the middle of the replay would slow it down, and be outdated at once.
         core = self._node.core
         self._replayed_index = self._replayed_index or core.log.commit_index
-        return core.applied_index >= self._replayed_index
+        return core.applied_index >= self._replayed_index and not self.is_suspended
 
     def _save_if_due(self) -> None:
         super()._save_if_due()

@@ -19,10 +19,10 @@ from tests.pyetcd.member.bootstrap.world import PEERS, World
 pytestmark = pytest.mark.slow
 
 
-def new_site(directory: Path, size: int = 3) -> Site:
+def new_site(directory: Path, size: int = 3, *flags: str) -> Site:
     site = Site(directory, size)
     for machine in site.machines:
-        machine.flags = ["--initial-cluster-state=new"]
+        machine.flags = ["--initial-cluster-state=new", *flags]
     return site
 
 
@@ -71,20 +71,36 @@ async def test_peer_that_crashes_right_after_a_first_start_still_remembers_it(tm
         assert "has already been bootstrapped" in str(late.errors[-1])
 
 
+@pytest.mark.parametrize("flags", [[], ["--snapshot-count=3"]], ids=["plain", "snapshot due"])
 @virtual_time
-async def test_restart_of_a_waiting_member_does_not_make_it_a_voter(tmp_path):
-    async with new_site(tmp_path) as site:
+async def test_restart_of_a_waiting_member_does_not_make_it_a_voter(tmp_path, flags):
+    async with new_site(tmp_path, 3, *flags) as site:
         _, second, third = site.machines
         await site.settle()
         await lose_second_directory(site)
         second.start()
         assert await site.wait(lambda: second.server)
+        await asyncio.sleep(10)
         await second.kill()
         third.start()
         second.start()
         await asyncio.sleep(10)
         assert not third.is_voter
         assert "has already been bootstrapped" in str(second.errors[-1])
+
+
+@virtual_time
+async def test_member_saves_snapshots_only_once_it_is_confirmed(tmp_path):
+    async with new_site(tmp_path) as site:
+        first, second, _ = site.machines
+        first.start()
+        assert await site.wait(lambda: first.server)
+        core = first.server.node.core
+        first.server.snapshots.request()
+        await asyncio.sleep(10)
+        assert core.applied_index > core.snapshot_index == 0
+        await site.settle(first, second)
+        assert await site.wait(lambda: core.snapshot_index)
 
 
 @virtual_time

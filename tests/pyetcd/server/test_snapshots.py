@@ -135,3 +135,11 @@ def test_member_that_starts_with_a_long_log_saves_one_snapshot_at_its_end(monkey
     cluster.run(2)
     assert min(indexes) >= last_index - 1
     assert cluster.leader.server.node.core.snapshot_index >= last_index - 1
+
+
+def test_only_the_replay_at_the_start_delays_a_snapshot():
+    """Otherwise, a member that is always a little behind would never shorten its log."""
+    server = full_member().leader.server
+    core = server.node.core
+    core.log.commit_index = core.applied_index + 1
+    assert server.snapshots.can_save()

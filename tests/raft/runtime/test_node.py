@@ -23,6 +23,7 @@ from raft.messages import (
 )
 from raft.runtime.disk_threads import DiskThread
 from raft.storage.disk import DiskStorage, StorageConfig
+from raft.storage.recovery import Unrecoverable
 from raft.storage.snapshots import read_snapshot
 from raft.types import NORMAL, Entry, Sample, SnapshotMeta
 from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World, in_loop
@@ -598,4 +599,35 @@ async def test_samples_survive_a_restart_after_a_snapshot_of_its_own(tmp_path: P
     restarted = World(tmp_path)
     assert restarted.node.core.log.samples(2) == samples
     assert samples[-1].checksum
+    await restarted.stop()
+
+
+@in_loop
+async def test_idle_node_notices_that_its_log_has_lost_the_snapshots_last_entry(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    shutil.copytree(world.disk.wal_path, tmp_path / "old")
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
+    await until(lambda: world.node.core.log.stable_index == 2)
+    await world.saves_snapshot()
+    await world.stop()
+    shutil.copytree(tmp_path / "old", world.disk.wal_path, dirs_exist_ok=True)
+    with pytest.raises(Unrecoverable, match="once reached the snapshot"):
+        DiskStorage.open(StorageConfig(world.directory))[0].close()
+
+
+@in_loop
+async def test_crash_before_the_log_records_the_leaders_snapshot_is_no_loss(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    meta = SnapshotMeta(9, 3, world.node.core.configuration)
+    world.disk.begin_snapshot(meta).commit()
+    world.files.may_write.clear()
+    try:
+        world.node.receive([Envelope(2, 1, 3, InstallSnapshot(meta))])
+        await until(StorageConfig(world.directory).samples_path.exists)
+        shutil.copytree(world.directory, tmp_path / "crashed" / world.directory.name)
+    finally:
+        world.files.may_write.set()
+    await world.stop()
+    restarted = World(tmp_path / "crashed")
+    assert restarted.recovered.snapshot == meta
     await restarted.stop()

@@ -242,6 +242,21 @@ async def test_unused_log_is_given_up_only_if_a_peer_has_seen_the_member_run(
         assert (await start(World(), tmp_path))[: len(first)] == first
 
 
+@pytest.mark.parametrize("flag", [AUTO, "--initial-cluster-state=existing"])
+@virtual
+async def test_used_log_is_kept_although_peers_have_seen_the_member_run(
+    tmp_path: Path, flag: str
+) -> None:
+    first = await start(World(), tmp_path)
+    disk, _ = raft.DiskStorage.open(raft.StorageConfig(tmp_path))
+    disk.write_blocking(raft.Write(raft.HardState(2, 0, len(first)), [], None, []))
+    disk.close()
+    world = World()
+    published = {member.id: member._replace(client_urls=(OWN,)) for member in FLAGS.in_order()}
+    world.serve(Membership(FLAGS.id, published), SECOND, THIRD)
+    assert await asyncio.wait_for(start(world, tmp_path, flag), 30) == first
+
+
 @pytest.mark.parametrize("flag", [AUTO, FORCE, "--initial-cluster-state=new"])
 @virtual
 async def test_separate_log_is_kept_until_its_data_directory_is_back(tmp_path: Path, flag) -> None:

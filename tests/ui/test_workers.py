@@ -68,7 +68,7 @@ def test_state_follows_changes_rejections_and_deletions(etcd, page):
         f"a:1, b:2 still use revision {old}",
     ]
     expect_texts(page, ".workers[data-state=waiting] p", lines)
-    assert not page.locator("tr.rejected").count()
+    expect_texts(page, "tr.rejected", [])  # The table is drawn after a request of its own.
 
     # This revision is from before a restore.
     report(etcd, {"c:3": {"revision": new + 1000, "keys": 2}})

@@ -139,7 +139,7 @@ class RunningMember:
                 clock=environment.clock,
                 catch_up_entries=config.catch_up_entries,
             )
-            stack.push_async_callback(self._node.stop)
+            stack.push_async_callback(self._stop_node)
             stack.push_async_callback(self._transport.stop)
             return self._transport, self._node
 
@@ -434,9 +434,12 @@ class RunningMember:
         await asyncio.wait([closing], timeout=GRACE_SECONDS)
         self.server.stop()
         await closing
-        self._node.save_commit_index()
         if self._parts.backups is not None:
             await self._parts.backups.finish()
+
+    async def _stop_node(self) -> None:
+        is_drained = self._draining is not None and not self._draining.cancelled()
+        await self._node.stop(is_planned=is_drained)
 
     async def _stop_after(self, draining: asyncio.Task[None]) -> None:
         async with self._stack:

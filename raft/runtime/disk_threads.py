@@ -123,7 +123,7 @@ class ThreadedStorage:
         self._clock = clock
         self.durations = DiskDurations()
         self._is_full = False
-        # Set by the WAL thread if the write in flight failed for lack of space.
+        # Set by the WAL thread if the latest write failed for lack of space.
         self._is_refused = False
         # Set by the WAL thread: whether the disk is out of space, and when to check again.
         self._lacks_room = False
@@ -162,6 +162,15 @@ class ThreadedStorage:
             self._save_samples(write.snapshot, is_logged=False)
             # A snapshot from the leader is already durable, so remove the files that it supersedes.
             self._release(write.snapshot)
+
+    def write_last(self, write: Write) -> None:
+        """Queue the result of `Core.last_write` behind the write in flight."""
+
+        def write_unless_refused() -> None:
+            if not self._is_refused:
+                self._write(write)
+
+        self._wal_thread.submit(write_unless_refused, lambda: None)
 
     def record_unusable(self, error: LogLost | HistoryForked) -> None:
         """Mark the log as outdated or forked, so that a restart does not use it.
@@ -229,6 +238,7 @@ class ThreadedStorage:
             self._is_refused = True
             self._make_room()
             return
+        self._is_refused = False
         ended, now = time.perf_counter(), self._clock() / 1e9
         if now >= self._next_check:
             self._next_check = now + WRITE_CHECK_SECONDS
@@ -256,7 +266,6 @@ class ThreadedStorage:
         if not self._is_refused:
             self._enter(done)
             return
-        self._is_refused = False
         self._room_known()
         # Delay telling the driver, because an immediate retry would probably fail too.
         refused = partial(self.driver.write_refused, write)

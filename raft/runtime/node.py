@@ -215,20 +215,20 @@ class Node:
             await asyncio.sleep(self._tick_seconds / 10)
 
     def save_commit_index(self) -> None:
-        """Start writing the commit index, so that a restart applies all that is committed now.
-
-        Call this before a planned `stop`, and the server will notice if the cluster loses even
-        its last entries.
-        """
+        """Start writing the commit index, so that a restart applies all that is committed now."""
         if len(self.core.configuration.servers) > 1:
             self.core.save_commit_index()
             self._enter(self._driver.pump)
 
-    async def stop(self) -> None:
+    async def stop(self, *, is_planned: bool = False) -> None:
         """Stop the timer, finish pending writes and close the disk.
 
-        The transport must be stopped first.
+        The transport must be stopped first. A planned stop also saves the commit index, so that
+        the server will notice if the cluster loses even its last entries.
         """
+        has_peers = len(self.core.configuration.servers) > 1
+        if is_planned and has_peers and not self._stopped and (write := self.core.last_write()):
+            self._storage.write_last(write)
         self._stopped = True
         self._ticker.stop()
         await self._storage.stop()

@@ -198,10 +198,9 @@ class Run:
     async def close(self) -> None:
         if self._settings.certificates is not None:
             self._settings.certificates.stop()
-        self.node.save_commit_index()
         await self.transport.stop()
         self.snapshots.stop()
-        await self.node.stop()
+        await self.node.stop(is_planned=True)
         self.state.close()
         if self.leader_tasks:
             await asyncio.wait(self.leader_tasks, timeout=self._settings.timeout_seconds)

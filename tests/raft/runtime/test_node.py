@@ -23,6 +23,7 @@ from raft.messages import (
 )
 from raft.runtime.disk_threads import DiskThread
 from raft.storage.disk import DiskStorage, StorageConfig
+from raft.storage.filesystem import NoRoom
 from raft.storage.recovery import Unrecoverable
 from raft.storage.snapshots import read_snapshot
 from raft.types import NORMAL, Entry, Sample, SnapshotMeta
@@ -522,12 +523,58 @@ async def test_only_a_planned_stop_saves_the_commit_index_of_the_last_entry(tmp_
     world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"last")]))])
     await until(lambda: world.node.core.log.stable_index == 2)
     world.node.receive([Envelope(2, 1, 2, CommitTo(2))])
-    if is_planned:
-        world.node.save_commit_index()
-    await world.stop()
-    restarted = World(tmp_path)
-    assert restarted.recovered.hard_state.commit == (2 if is_planned else 1)
+    await world.node.stop(is_planned=is_planned)
+    assert await recover_commit_index(tmp_path) == (2 if is_planned else 1)
+
+
+async def recover_commit_index(directory: Path) -> int:
+    restarted = World(directory)
     await restarted.stop()
+    return restarted.recovered.hard_state.commit
+
+
+async def stop_during_a_write(world: World) -> None:
+    """Commit entries 2 and 3 and begin a planned stop, all while the write of 2 is held up."""
+    world.files.may_write.clear()
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
+    world.node.receive([Envelope(2, 1, 2, Append(2, 2, 3, [Entry(3, 2, NORMAL, b"b")]))])
+    world.loop.call_soon(world.files.may_write.set)
+    await world.node.stop(is_planned=True)
+
+
+@in_loop
+async def test_planned_stop_saves_the_commit_index_after_the_write_in_flight(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    await stop_during_a_write(world)
+    assert world.failures == []
+    assert await recover_commit_index(tmp_path) == 3
+
+
+@pytest.mark.parametrize("error", [NoRoom(28, "the disk is full"), OSError(5, "it is broken")])
+@in_loop
+async def test_planned_stop_writes_nothing_after_a_failed_write(tmp_path, monkeypatch, error):
+    def fail(_, write):
+        indexes.append([entry.index for entry in write.entries])
+        assert world.files.may_write.wait(TIMEOUT_SECONDS)
+        raise error
+
+    indexes = []
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    monkeypatch.setattr(DiskStorage, "write_blocking", fail)
+    await stop_during_a_write(world)
+    assert indexes == [[2]]
+
+
+@in_loop
+async def test_planned_stop_writes_nothing_after_a_bug(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
+    await until(lambda: world.node.core.log.stable_index == 2)
+    world.machine.on_apply = lambda: 1 / 0
+    world.node.receive([Envelope(2, 1, 2, CommitTo(2))])
+    await world.fails()
+    await world.node.stop(is_planned=True)
+    assert await recover_commit_index(tmp_path) == 1
 
 
 @in_loop

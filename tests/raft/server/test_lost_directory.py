@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -130,7 +131,7 @@ async def test_server_whose_commands_the_others_have_lost_stops_and_can_be_force
 
         forked = await cluster.start(3)
         with pytest.raises(HistoryForked, match="only copy of acknowledged writes"):
-            await forked.wait_closed()
+            await asyncio.wait_for(forked.wait_closed(), 30)
         assert await cluster.servers[1].propose(b"2") == 5
         for server_id in 1, 2, 3:
             await cluster.stop(server_id)
@@ -142,8 +143,20 @@ async def test_server_whose_commands_the_others_have_lost_stops_and_can_be_force
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_stop_saves_the_commit_index_so_that_a_later_loss_is_noticed(tmp_path) -> None:
+@pytest.mark.parametrize("write_seconds", [0, 0.3])
+async def test_stop_saves_the_commit_index_so_that_a_later_loss_is_noticed(
+    tmp_path, monkeypatch, write_seconds
+) -> None:
+    write_blocking = DiskStorage.write_blocking
+
+    def write_slowly_on_first_server(disk, write):
+        if disk.wal_path.is_relative_to(tmp_path / "1"):
+            time.sleep(write_seconds)
+        write_blocking(disk, write)
+
     async with running(tmp_path, 1, 2, 3) as cluster:
+        await cluster.servers[1].propose(b"1")
+        monkeypatch.setattr(DiskStorage, "write_blocking", write_slowly_on_first_server)
         await cluster.servers[1].propose(b"1")
         commit_index = cluster.servers[1].status().commit_index
         await cluster.stop(1)

@@ -11,6 +11,7 @@ def test_each_link_shows_a_view_that_fits_a_phone_screen(etcd, page):
     page.set_viewport_size({"width": 360, "height": 640})
     page.goto(etcd.url)
     links = page.get_by_role("navigation").get_by_role("link")
+    links.nth(6).wait_for()  # One link appears only once the permissions are known.
     assert links.count() == 7
     for link in links.all():
         link.click()

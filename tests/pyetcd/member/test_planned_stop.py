@@ -46,3 +46,24 @@ async def test_stop_saves_the_commit_index_while_the_disk_is_busy(tmp_path, monk
         await follower.stop()
         found = raft.inspect_storage(raft.StorageConfig(follower.directory))
         assert found.recovered.hard_state.commit == core.log.commit_index
+
+
+@pytest.mark.parametrize("is_stopping", [False, True])
+@virtual_time
+async def test_abort_does_not_save_the_commit_index(tmp_path, is_stopping):
+    """An abort imitates a crash, even if it interrupts a planned stop."""
+    async with Site(tmp_path, 3) as site:
+        await site.settle()
+        assert await site.wait(lambda: site.counts["writes acknowledged"] > 5)
+        site.is_writing = False
+        await asyncio.sleep(1)
+        follower = next(machine for machine in site.machines if machine is not site.leader)
+        member, server = follower.member, follower.server
+        server.handover.before_stop = asyncio.Event().wait
+        async with asyncio.TaskGroup() as tasks:
+            if is_stopping:
+                tasks.create_task(member.stop())
+                assert await site.wait(lambda: server.is_stopping)
+            await member.abort()
+        found = raft.inspect_storage(raft.StorageConfig(follower.directory))
+        assert found.recovered.hard_state.commit < server.node.core.log.commit_index

@@ -9,6 +9,7 @@ import pytest
 
 from raft import ADD_VOTER, Change, ConfigChange, Envelope, Leadership, ProposalDropped, Stopped
 from raft.errors import HistoryForked, NotLeader
+from raft.membership import ADD_LEARNER
 from raft.messages import (
     Append,
     CommitTo,
@@ -26,7 +27,7 @@ from raft.storage.disk import DiskStorage, StorageConfig
 from raft.storage.filesystem import NoRoom
 from raft.storage.recovery import Unrecoverable
 from raft.storage.snapshots import read_snapshot
-from raft.types import NORMAL, Entry, Sample, SnapshotMeta
+from raft.types import NORMAL, Entry, HardState, Sample, SnapshotMeta
 from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World, in_loop
 from tests.support.polling import until
 from tests.support.virtual_time import virtual
@@ -575,6 +576,69 @@ async def test_planned_stop_writes_nothing_after_a_bug(tmp_path: Path):
     await world.fails()
     await world.node.stop(is_planned=True)
     assert await recover_commit_index(tmp_path) == 1
+
+
+@in_loop
+async def test_planned_stop_of_a_single_server_writes_nothing(tmp_path: Path):
+    world = await World(tmp_path).start()
+    await world.applies(b"a")
+    world.files.is_writing.clear()
+    await world.node.stop(is_planned=True)
+    assert not world.files.is_writing.is_set()
+
+
+@in_loop
+async def test_planned_stop_saves_the_commit_index_if_the_only_peer_is_a_learner(tmp_path: Path):
+    world = await World(tmp_path).start()
+    await world.applies(b"a")
+    world.node.propose_config(ConfigChange((Change(ADD_LEARNER, 2),)))
+    await until(lambda: world.machine.configuration.learners)
+    await world.applies(b"b")
+    await world.node.stop(is_planned=True)
+    assert await recover_commit_index(tmp_path) == world.node.core.log.commit_index
+
+
+@in_loop
+async def test_planned_stop_adds_no_write_if_the_one_in_flight_has_the_commit_index(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
+    await world.node.stop(is_planned=True)
+    assert sum(world.node.disk_durations.writes.counts) == 1
+    assert await recover_commit_index(tmp_path) == 2
+
+
+@pytest.mark.parametrize("in_flight", ["the snapshot", "an earlier entry"])
+@in_loop
+async def test_planned_stop_saves_the_leaders_snapshot_and_the_entry_after_it(tmp_path, in_flight):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    meta = SnapshotMeta(9, 3, world.node.core.configuration)
+    last = Entry(10, 3, NORMAL, b"last")
+    world.disk.begin_snapshot(meta).commit()
+    # The node learns that a write has ended only when the loop runs, so the first stays in flight.
+    if in_flight == "an earlier entry":
+        world.node.receive([Envelope(2, 1, 3, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
+    world.node.receive([Envelope(2, 1, 3, InstallSnapshot(meta))])
+    world.node.receive([Envelope(2, 1, 3, Append(9, 3, 10, [last]))])
+    await world.node.stop(is_planned=True)
+    assert world.failures == []
+    restarted = World(tmp_path)
+    await restarted.stop()
+    recovered = restarted.recovered
+    assert (recovered.snapshot, recovered.entries) == (meta, [last])
+    assert recovered.hard_state.commit == 10
+
+
+@in_loop
+async def test_planned_stop_replaces_the_entry_in_flight_before_committing_it(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    old, new = Entry(2, 2, NORMAL, b"old"), Entry(2, 3, NORMAL, b"new")
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [old]))])
+    world.node.receive([Envelope(3, 1, 3, Append(1, 1, 2, [new]))])
+    await world.node.stop(is_planned=True)
+    restarted = World(tmp_path)
+    await restarted.stop()
+    assert restarted.recovered.entries[1:] == [new]
+    assert restarted.recovered.hard_state == HardState(term=3, vote=0, commit=2)
 
 
 @in_loop

@@ -5,8 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from raft import ProposalDropped
+from raft import Envelope, ProposalDropped
+from raft.messages import Append
 from raft.runtime.disk_threads import COMPLAINT_SECONDS, ROOM_SECONDS, describe_full
+from raft.types import NORMAL, Entry
 from tests.raft.runtime.node_world import World, in_loop
 from tests.support.polling import until
 
@@ -126,6 +128,33 @@ async def test_stop_does_not_wait_for_disk_space(tmp_path: Path):
     world = await World(tmp_path).start()
     assert world.machine.applied == []
     await world.stop()
+
+
+@in_loop
+async def test_planned_stop_on_a_full_disk_commits_only_the_entries_that_fit(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    world.files.is_full = True
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, MOST)]))])
+    await until(lambda: world.node.core.disk_full)
+    world.node.receive([Envelope(2, 1, 2, Append(2, 2, 3, [Entry(3, 2, NORMAL, b"in memory")]))])
+    await world.node.stop(is_planned=True)
+    restarted = await World(tmp_path).start()
+    await restarted.stop()
+    assert restarted.machine.applied == [MOST]
+
+
+@in_loop
+async def test_planned_stop_commits_no_entry_whose_write_awaits_a_retry(tmp_path, monkeypatch):
+    monkeypatch.setattr("raft.runtime.disk_threads.ROOM_SECONDS", 1000.0)
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    world.files.is_full = True
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, HALF + HALF)]))])
+    await until(lambda: world.node.core.disk_full)
+    world.node.receive([Envelope(2, 1, 2, Append(2, 2, 2, []))])
+    await world.node.stop(is_planned=True)
+    restarted = World(tmp_path)
+    await restarted.stop()
+    assert restarted.recovered.hard_state.commit == 1
 
 
 @pytest.mark.parametrize("at", ["begin", "later"])

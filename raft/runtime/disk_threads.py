@@ -123,7 +123,7 @@ class ThreadedStorage:
         self._clock = clock
         self.durations = DiskDurations()
         self._is_full = False
-        # Set by the WAL thread if the latest write failed for lack of space.
+        # Set by the WAL thread if a write fails for lack of space, until the driver is told
         self._is_refused = False
         # Set by the WAL thread: whether the disk is out of space, and when to check again.
         self._lacks_room = False
@@ -162,15 +162,6 @@ class ThreadedStorage:
             self._save_samples(write.snapshot, is_logged=False)
             # A snapshot from the leader is already durable, so remove the files that it supersedes.
             self._release(write.snapshot)
-
-    def write_last(self, write: Write) -> None:
-        """Queue the result of `Core.last_write` behind the write in flight."""
-
-        def write_unless_refused() -> None:
-            if not self._is_refused:
-                self._write(write)
-
-        self._wal_thread.submit(write_unless_refused, lambda: None)
 
     def record_unusable(self, error: LogLost | HistoryForked) -> None:
         """Mark the log as outdated or forked, so that a restart does not use it.
@@ -231,6 +222,8 @@ class ThreadedStorage:
         self._disk.close()
 
     def _write(self, write: Write) -> None:
+        if self._is_refused:
+            return  # This is `Core.last_write`, which builds on the refused write.
         started = time.perf_counter()
         try:
             self._disk.write_blocking(write)
@@ -238,7 +231,6 @@ class ThreadedStorage:
             self._is_refused = True
             self._make_room()
             return
-        self._is_refused = False
         ended, now = time.perf_counter(), self._clock() / 1e9
         if now >= self._next_check:
             self._next_check = now + WRITE_CHECK_SECONDS
@@ -268,8 +260,11 @@ class ThreadedStorage:
             return
         self._room_known()
         # Delay telling the driver, because an immediate retry would probably fail too.
-        refused = partial(self.driver.write_refused, write)
-        self._loop.call_later(ROOM_SECONDS, self._enter, refused)
+        self._loop.call_later(ROOM_SECONDS, self._enter, partial(self._report_refused, write))
+
+    def _report_refused(self, write: Write) -> None:
+        self._is_refused = False
+        self.driver.write_refused(write)
 
     def _room_known(self) -> None:
         """Tell the driver if the disk has filled up or recovered, and poll while it is full."""

@@ -226,9 +226,8 @@ class Node:
         The transport must be stopped first. A planned stop also saves the commit index, so that
         the server will notice if the cluster loses even its last entries.
         """
-        has_peers = len(self.core.configuration.servers) > 1
-        if is_planned and has_peers and not self._stopped and (write := self.core.last_write()):
-            self._storage.write_last(write)
+        if is_planned and not self._stopped and (write := self.core.last_write()):
+            self._storage.write(write, lambda: None)
         self._stopped = True
         self._ticker.stop()
         await self._storage.stop()

@@ -9,7 +9,7 @@ import pytest
 
 from raft import ADD_VOTER, Change, ConfigChange, Envelope, Leadership, ProposalDropped, Stopped
 from raft.errors import HistoryForked, NotLeader
-from raft.membership import ADD_LEARNER
+from raft.membership import ADD_LEARNER, REMOVE, encode_change
 from raft.messages import (
     Append,
     CommitTo,
@@ -27,7 +27,7 @@ from raft.storage.disk import DiskStorage, StorageConfig
 from raft.storage.filesystem import NoRoom
 from raft.storage.recovery import Unrecoverable
 from raft.storage.snapshots import read_snapshot
-from raft.types import NORMAL, Entry, HardState, Sample, SnapshotMeta
+from raft.types import CONFIG, NORMAL, Entry, HardState, Sample, SnapshotMeta
 from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World, in_loop
 from tests.support.polling import until
 from tests.support.virtual_time import virtual
@@ -599,6 +599,23 @@ async def test_planned_stop_saves_the_commit_index_if_the_only_peer_is_a_learner
 
 
 @in_loop
+async def test_server_starts_alone_after_a_planned_stop_during_the_removal_of_its_peer(tmp_path):
+    world = await World(tmp_path, voters=(1, 2), election_ticks=10_000).start()
+    removal = Entry(2, 2, CONFIG, encode_change(ConfigChange((Change(REMOVE, 2),))))
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [removal]))])
+    await until(lambda: world.node.core.log.stable_index == 2)
+    # The removal commits while another write is in flight.
+    world.node.receive([Envelope(2, 1, 2, Append(2, 2, 1, [Entry(3, 2, NORMAL, b"a")]))])
+    world.node.receive([Envelope(2, 1, 2, CommitTo(2))])
+    assert list(world.machine.configuration.servers) == [1]
+    await world.node.stop(is_planned=True)
+    assert await recover_commit_index(tmp_path) == 2
+    restarted = await World(tmp_path).start()
+    await restarted.applies(b"b")
+    await restarted.stop()
+
+
+@in_loop
 async def test_planned_stop_adds_no_write_if_the_one_in_flight_has_the_commit_index(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
     world.node.receive([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
@@ -626,6 +643,21 @@ async def test_planned_stop_saves_the_leaders_snapshot_and_the_entry_after_it(tm
     recovered = restarted.recovered
     assert (recovered.snapshot, recovered.entries) == (meta, [last])
     assert recovered.hard_state.commit == 10
+
+
+@in_loop
+async def test_planned_stop_saves_the_samples_of_a_snapshot_that_awaits_its_write(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
+    meta = SnapshotMeta(9, 3, world.node.core.configuration)
+    world.disk.begin_snapshot(meta).commit()
+    samples = [Sample(1, 1, 0), Sample(2, 2, 21), Sample(5, 3, 51), Sample(9, 3, 91)]
+    # The new term starts a write, which is still in flight when the snapshot arrives.
+    for message in Heartbeat(0, 0), LogSummary(9, samples, True, False), InstallSnapshot(meta):
+        world.node.receive([Envelope(2, 1, 3, message)])
+    await world.node.stop(is_planned=True)
+    restarted = World(tmp_path)
+    await restarted.stop()
+    assert restarted.node.core.log.samples(9) == samples
 
 
 @in_loop

@@ -144,6 +144,22 @@ async def test_planned_stop_on_a_full_disk_commits_only_the_entries_that_fit(tmp
 
 
 @in_loop
+async def test_planned_stop_saves_the_commit_index_after_an_earlier_write_was_refused(tmp_path):
+    world = await World(tmp_path, voters=(1, 2, 3), election_ticks=100_000).start()
+    log = world.node.core.log
+    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"fits")]))])
+    await until(lambda: log.stable_index == 2)
+    world.files.is_full = True
+    world.node.receive([Envelope(2, 1, 2, Append(2, 2, 2, [Entry(3, 2, NORMAL, HALF + HALF)]))])
+    assert log.writing_index == 3
+    await until(lambda: log.writing_index == 2)
+    await world.node.stop(is_planned=True)
+    restarted = World(tmp_path)
+    await restarted.stop()
+    assert restarted.recovered.hard_state.commit == 2
+
+
+@in_loop
 async def test_planned_stop_commits_no_entry_whose_write_awaits_a_retry(tmp_path, monkeypatch):
     monkeypatch.setattr("raft.runtime.disk_threads.ROOM_SECONDS", 1000.0)
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()

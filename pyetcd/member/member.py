@@ -426,6 +426,9 @@ class RunningMember:
         await asyncio.shield(self._stopping)
 
     async def _drain(self) -> None:
+        # A regular shipment could fail because of the stop, which would prevent the last one.
+        if self._parts.backups is not None:
+            self._parts.backups.stop()
         await self.server.transfer_leadership()
         # Give the new leader GRACE_SECONDS to commit the requests in flight. Any that remain, for
         # example because there is no quorum, then get an error.

@@ -141,7 +141,9 @@ class Shipper:
     async def finish(self) -> None:
         """Ship the remaining entries at shutdown, after `run` has been cancelled.
 
-        This needs no quorum, because all applied entries are committed.
+        This needs no quorum, because all applied entries are committed. But a member whose
+        shipments are already failing ships nothing: its cluster may have been restored elsewhere
+        since, and a late file would make both histories look current.
         """
         self._is_stopping = True
         last = self._recent.last

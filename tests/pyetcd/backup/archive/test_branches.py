@@ -63,6 +63,27 @@ async def test_copy_does_not_replace_a_cluster_that_keeps_running(
 
 
 @virtual
+async def test_late_stop_of_a_leftover_member_does_not_revive_its_history(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await site.start()
+        await write(site, b"common")
+        leftover = site.leader
+        await site.propose(PutRequest(b"not shipped"))
+        for machine in site.machines:
+            if machine is not leftover:
+                await machine.kill()
+        await asyncio.sleep(60)
+        site.move()
+        await restore(site)
+        await write(site, b"new")
+        await asyncio.sleep(60)
+        keys = restored_keys(site.location)
+        assert b"new" in keys
+        await leftover.stop()
+        assert restored_keys(site.location) == keys
+
+
+@virtual
 async def test_operator_has_to_choose_between_branches_only_once(tmp_path: Path) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await run_beside_a_copy(site)

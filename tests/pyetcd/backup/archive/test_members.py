@@ -1,5 +1,6 @@
 """Scheduled and continuous backups of real members, in a real directory."""
 
+import asyncio
 import re
 import shutil
 import subprocess
@@ -18,6 +19,7 @@ from pyetcd.backup.newest import restore_newest
 from pyetcd.backup.reading import read, read_member
 from pyetcd.base.system.logs import NOTICE
 from pyetcd.ctl.main import run
+from pyetcd.member.listeners import Listeners
 from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.testing import Server
 from raft import StorageConfig
@@ -128,6 +130,22 @@ def test_member_that_stops_ships_its_last_changes(
         server.client.put("last", "v")
         server.stop()
         assert read_archive(Directory(tmp_path)).data[2].store.key_count == 1
+
+
+@pytest.mark.slow
+def test_stop_that_waits_for_a_client_makes_no_shipment_fail(tmp_path, monkeypatch, caplog):
+    finish = Listeners.finish
+
+    async def finish_late(listeners, grace_seconds):
+        await asyncio.sleep(grace_seconds)
+        await finish(listeners, grace_seconds)
+
+    monkeypatch.setattr("pyetcd.backup.archive.shipper._FINISH_SECONDS", WAIT_SECONDS)
+    monkeypatch.setattr(Listeners, "finish", finish_late)
+    with Server(f"--backup-dir={tmp_path}", "--backup-changes-interval=100ms") as server:
+        wait_until_shipped(server)
+        server.stop()
+    assert "could not ship" not in caplog.text
 
 
 @pytest.mark.slow

@@ -56,6 +56,8 @@ class Promises:
         # For each location, the latest promise about this branch, and when it last lost a file
         self._promised: dict[Path, float] = {}
         self._lost_at: dict[Path, float] = {}
+        # When each member last caught up from a snapshot, and so skipped entries of this branch
+        self._skipped_at: dict[Machine, float] = {}
 
     async def run_job(self, worker: ThreadWorker, job: Callable[[], Any]) -> Any:
         seconds = self._delays.setdefault(worker, self.rng.choice([0.01, 0.01, 0.1, 0.4]))
@@ -102,9 +104,12 @@ class Promises:
     async def lose_the_leader(self) -> None:
         await self.site.until(lambda: self.site.leader)
         leader = self.site.leader
+        last_index = leader.server.node.core.log.last_index
         await leader.kill()
         await self._serve(5)
         await self._start([leader])
+        if leader.server.node.core.log.base.index > last_index:
+            self._skipped_at[leader] = self.site.now
 
     async def lose_all_machines(self) -> None:
         copies = await self._disaster(self.site.machines)
@@ -205,7 +210,7 @@ class Promises:
         return copies
 
     def _begin_branch(self, keys: list[bytes]) -> None:
-        self._keys, self._promised = dict.fromkeys(keys, 0), {}
+        self._keys, self._promised, self._skipped_at = dict.fromkeys(keys, 0), {}, {}
 
     # -------------------------------------------------------------------------------------- checks
 
@@ -234,10 +239,21 @@ class Promises:
             self._fail(f"{names} cannot be restored: {error}")
             return
         self._compare(sorted(content_of(restored.data[2])), origins, names)
-        if restored.problems and not self._lost_at:
+        if restored.problems and not self._may_have_gap(origins):
             self._fail(f"the restore of {names} fails: {restored.problems}")
         if witness and (keys := witness(paths)) is not None:
             self._compare(keys, origins, f"{names}, with the other release,")
+
+    def _may_have_gap(self, origins: list[Path]) -> bool:
+        """Return whether a file was lost, or all members that ship there have skipped entries.
+
+        Such a member cannot promise anything new until it has saved a full backup.
+        """
+        return bool(self._lost_at) or all(
+            self._skipped_at.get(machine, 0) > self._promised.get(location, 0)
+            for machine, location in self._location_of.items()
+            if location in origins
+        )
 
     def _compare(self, keys: list[bytes], origins: list[Path], what: str) -> None:
         promise = max(self._promised.get(origin, 0) for origin in origins)

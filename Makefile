@@ -1,20 +1,16 @@
 # `make help` lists the targets. Each one installs what it needs first:
 # the checkout into .venv, where the sources run, or a wheel with compiled modules into build/wheel.
-# PYTHON creates both environments; any Python from 3.11 on. A distribution's own is preferred if it can
-# create environments and has the C headers, because it is built with PGO and is a tenth faster.
+# PYTHON creates both environments; any Python from 3.15 on.
 # This file must work with make 3.81, which macOS has.
 
-IS_RECENT := import sys; sys.version_info >= (3, 11) or sys.exit(1)
+IS_RECENT := import sys; sys.version_info >= (3, 15) or sys.exit(1)
 IS_SUITABLE := $(IS_RECENT); import ensurepip
-HAS_HEADERS := import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")
-SYSTEM_PYTHON := /usr/bin/python3
-PYTHON ?= $(shell $(SYSTEM_PYTHON) -c '$(IS_SUITABLE); $(HAS_HEADERS)' 2>/dev/null && echo $(SYSTEM_PYTHON) && exit; \
-	for name in python3 python3.14 python3.13 python3.12 python3.11 python3.15 python; do \
+PYTHON ?= $(shell for name in python3 python3.15 python; do \
 		$$name -c '$(IS_SUITABLE)' 2>/dev/null && echo $$name && exit; \
 	done; echo python3)
 CHECK_PYTHON = { $(PYTHON) -c '$(IS_SUITABLE)' 2>/dev/null || { \
-	echo "error: pyetcd needs Python 3.11 or newer with venv and pip, which $(PYTHON) ($$($(PYTHON) -V 2>/dev/null || echo not found)) is not."; \
-	echo "Install one (macOS: brew install python; Debian: apt install python3-venv) and try again, or pass PYTHON=PATH."; \
+	echo "error: pyetcd needs Python 3.15 or newer with venv and pip, which $(PYTHON) ($$($(PYTHON) -V 2>/dev/null || echo not found)) is not."; \
+	echo "Install one (with uv: uv python install 3.15; with Homebrew: brew install python) and try again, or pass PYTHON=PATH."; \
 	exit 1; } >&2; }
 # The versions of the runtime dependencies, which the install script and the image also use
 LOCK := pyetcd/deployment/constraints.txt
@@ -452,7 +448,7 @@ client: $(TOOLS)
 
 # Resolves all extras first, so that the versions also suit the tools. uv is installed without the
 # old lock file, which may contradict pyproject.toml.
-RESOLVE := $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --no-annotate pyproject.toml
+RESOLVE := $(BIN)/uv pip compile --quiet --universal --python-version 3.15 --no-annotate pyproject.toml
 lock: venv
 	$(BIN)/python -m pip --disable-pip-version-check install --quiet $$(grep -o 'uv==[0-9.]*' pyproject.toml)
 	mkdir -p build && cp $(LOCK) build/all-extras.txt
@@ -510,7 +506,7 @@ $(LINTERS):
 $(CONDA):
 	@command -v micromamba >/dev/null || { \
 		echo "the tests on a Python of conda-forge need micromamba"; exit 1; }
-	micromamba create --quiet --yes --prefix $(CURDIR)/build/conda --channel conda-forge python=3.14
+	micromamba create --quiet --yes --prefix $(CURDIR)/build/conda --channel conda-forge python=3.15
 	touch $@
 
 # The S3 server that the tests of backups start
@@ -573,7 +569,7 @@ $(PYTHON_ETCD3):
 		etcd3==0.12.0 grpcio==1.86.1 protobuf==3.20.3 tenacity==6.1.0
 	touch $@
 
-# Needs npm, Maven and a JDK from version 17 on.
+# Needs Node.js 26, Maven 3.10 and Java 25.
 drivers: $(DRIVERS)
 
 build/drivers/%/installed.stamp: $(DRIVER_SOURCES)/%.txt

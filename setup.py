@@ -40,7 +40,7 @@ def version():
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=True)
         commit, _, tags = done.stdout.strip().partition(" ")
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return number
     return number if f"tag: v{number}" in tags.split(", ") else f"{number}+g{commit}"
 
@@ -70,7 +70,7 @@ with tempfile.TemporaryDirectory() as build:
         long_description=description(),
         long_description_content_type="text/markdown",
         # pip installs this only for the duration of the build.
-        setup_requires=["mypy==2.4.1"] if compiles else [],
+        setup_requires=["mypy==2.5.0"] if compiles else [],
         entry_points={
             "console_scripts": [f"{name} = {main}" for name, main in PROGRAMS.items()],
             "pytest11": ["pyetcd.pytest_plugin = pyetcd.pytest_plugin"],

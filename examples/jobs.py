@@ -68,7 +68,7 @@ async def call(server: raft.Server[str | None], action: str, job: str = "") -> s
         while True:
             try:
                 return await server.propose(command)
-            except (raft.OutcomeUnknown, raft.ProposalDropped):
+            except raft.OutcomeUnknown, raft.ProposalDropped:
                 await asyncio.sleep(0.1)
 
 

@@ -223,7 +223,7 @@ def _run_loop(program: Coroutine[None, None, int]) -> int:
         import uvloop
 
         loop = uvloop.new_event_loop()
-    except (ImportError, OSError):
+    except ImportError, OSError:
         # uvloop is missing, or a sandbox blocks a system call such as eventfd. Use the selector
         # loop, because the default loop on Windows cannot wait for socket readiness.
         loop = asyncio.SelectorEventLoop()

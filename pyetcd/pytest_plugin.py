@@ -200,7 +200,7 @@ def _logged() -> Iterator[None]:
 
 
 @pytest.fixture(scope="session")
-def etcd_server(pytestconfig: pytest.Config) -> Generator[Server, None, None]:
+def etcd_server(pytestconfig: pytest.Config) -> Generator[Server]:
     """A server shared by the whole test session. Most tests should use `etcd`, which resets it."""
     from pyetcd.testing.leaks import LeakCheck
 
@@ -214,7 +214,7 @@ def etcd_server(pytestconfig: pytest.Config) -> Generator[Server, None, None]:
 
 
 @pytest.fixture
-def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Server, None, None]:
+def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Server]:
     """A running etcd server with no keys, leases or users.
 
     Connect to `etcd.url`, or use the ready-made `etcd.client`. The server is shared between tests
@@ -265,7 +265,7 @@ def _reset(server: Server, request: pytest.FixtureRequest) -> None:
 @pytest.fixture
 def etcd_cluster(
     etcd_cluster_factory: Callable[..., Cluster], request: pytest.FixtureRequest
-) -> Generator[Cluster, None, None]:
+) -> Generator[Cluster]:
     """A new three-member cluster, which is shut down after the test.
 
     Connect to `etcd_cluster.endpoints`.
@@ -276,7 +276,7 @@ def etcd_cluster(
 
 
 @pytest.fixture
-def etcd_factory(request: pytest.FixtureRequest) -> Generator[Callable[..., Server], None, None]:
+def etcd_factory(request: pytest.FixtureRequest) -> Generator[Callable[..., Server]]:
     """A function that starts an additional server, as in `etcd_factory("--max-txn-ops=1000")`.
 
     It accepts `pyetcd` flags and `tls=True`. The servers are shut down after the test.
@@ -294,7 +294,7 @@ def etcd_factory(request: pytest.FixtureRequest) -> Generator[Callable[..., Serv
 @pytest.fixture
 def etcd_cluster_factory(
     request: pytest.FixtureRequest,
-) -> Generator[Callable[..., Cluster], None, None]:
+) -> Generator[Callable[..., Cluster]]:
     """A function that starts a cluster of a given size, as in `etcd_cluster_factory(5)`.
 
     It also accepts `pyetcd` flags and `tls=True`. The clusters are shut down after the test.

@@ -34,9 +34,7 @@ Manager = AbstractAsyncContextManager[Any]
 
 
 @types.coroutine
-def cancelled_at(
-    position: int, work: Awaitable[None], *, repeats: bool
-) -> Generator[Any, Any, None]:
+def cancelled_at(position: int, work: Awaitable[None], *, repeats: bool) -> Generator[Any, Any]:
     """Await `work`, and cancel the current task at the wait with this number."""
     task, steps = asyncio.current_task(), work.__await__()
     resume, value = steps.send, None

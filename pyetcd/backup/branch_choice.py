@@ -71,7 +71,7 @@ class Copy(NamedTuple):
                 tuple(map(str, raw.follows)),
                 tuple(map(str, raw.replaces)),
             )
-        except (TypeError, KeyError, OverflowError):
+        except TypeError, KeyError, OverflowError:
             raise ValueError("invalid description of a backup") from None
 
 

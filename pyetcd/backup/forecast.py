@@ -54,6 +54,6 @@ def forecast(
     else:
         first = bump.apply(0, first)
         remarks = [] if has_evidence else [NO_EVIDENCE]
-        is_too_large = any(map(exceeds_32_bits, bump.known, first))
+        is_too_large = any(map(exceeds_32_bits, bump.known, first, strict=True))
     remarks = [STOP_LOCK_HOLDERS, RESTART_SERVICES, *remarks]
     return first.revision, [*remarks, TOO_LARGE] if is_too_large else remarks

@@ -61,7 +61,7 @@ def read_log_end(directory: Path) -> LogEnd | None:
         is_running = found.in_use
         del found  # Free the memory before reading the log again.
         identity, last, applier, v2, v3 = read_member(storage, trimmer=Trimmer(NO_HISTORY))
-    except (BackupError, raft.RaftError):
+    except BackupError, raft.RaftError:
         return None
     ancestry = applier.ancestry
     return LogEnd(
@@ -184,7 +184,7 @@ def _check_directories(directories: dict[Marker, Path], index: int) -> set[int]:
             if (data := found.recovered) is None:
                 continue
             identity = Identity.decode(data.metadata)
-        except (OSError, raft.RaftError, BadIdentity):
+        except OSError, raft.RaftError, BadIdentity:
             continue
         if (identity.cluster_id, identity.member_id) != (marker.cluster_id, marker.member_id):
             continue

@@ -102,6 +102,6 @@ def _json_parts(kind: type[M], fields: dict[str, Any]) -> Iterator[M]:
 
 
 @coroutine
-def pause() -> Generator[None, None, None]:
+def pause() -> Generator[None]:
     """Let other tasks run. Unlike `asyncio.sleep(0)`, this does not import asyncio."""
     yield

@@ -260,7 +260,7 @@ async def _event(connection: Connection[S]) -> bytes:
     connection.stream.keep_alive()
     try:
         return await connection.read_all()
-    except (OSError, BadAnswer):
+    except OSError, BadAnswer:
         # Don't retry here: the caller resumes the watch, using the index in the response header.
         connection.close()
         return b""

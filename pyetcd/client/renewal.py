@@ -167,7 +167,7 @@ class _Race:
         asked_at = time.monotonic()
         try:
             ttl_seconds = await renew(url, _ATTEMPT_SECONDS)
-        except (ClientError, EtcdError):
+        except ClientError, EtcdError:
             return False
         except Exception as error:
             if not self.winner.done():

@@ -153,7 +153,7 @@ def path_hint(url: str) -> str:
 def json_object(body: bytes) -> dict[str, Any]:
     try:
         value = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise NotEtcd from None
     if not isinstance(value, dict):
         raise NotEtcd

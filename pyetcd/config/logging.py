@@ -29,7 +29,7 @@ def read_log_rotation(settings: Settings) -> Rotation | None:
         rotation = Rotation(**json.loads(text or "{}"))
         if list(map(type, rotation)) != list(map(type, Rotation())):
             raise ValueError("a limit has the wrong type")
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         example = json.dumps(Rotation()._asdict(), separators=(",", ":"))
         raise ConfigError(f"--log-rotation-config-json {text}: expected {example}") from None
     if not [output for output in read_log_outputs(settings) if output not in (*STREAMS, JOURNAL)]:

@@ -67,7 +67,7 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
     try:
         with without_warnings("pyetcd.client"):  # They would garble the command line.
             found = run_directly(action())
-    except (Failed, ClientError):
+    except Failed, ClientError:
         return []
     # Bash replaces only the text after the last word-break character (listed in COMP_BREAKS).
     begin = max(

@@ -276,7 +276,7 @@ def execute(root: click.Command, args: list[str], name: str = "") -> int:
     except Failed as failure:
         click.echo(failure.text, err=True, nl=False)
         return failure.code
-    except (KeyboardInterrupt, click.Abort):
+    except KeyboardInterrupt, click.Abort:
         return INTERRUPTED
     except OSError as error:
         # Standard output is broken. Redirect it to the null device, or the interpreter's final

@@ -61,7 +61,7 @@ class KeyPair(NamedTuple):
             key = serialization.load_pem_private_key(b"".join(read_blocks(key_pem)), password=None)
         except TypeError:
             raise ValueError("the key has a passphrase") from None
-        except (ValueError, UnsupportedAlgorithm):
+        except ValueError, UnsupportedAlgorithm:
             raise ValueError("the key is not a valid private key in PEM format") from None
         if not isinstance(key, PrivateKey):
             raise ValueError("the key is neither an ECDSA nor an RSA key")
@@ -324,7 +324,7 @@ def _is_root(certificate: x509.Certificate) -> bool:
 def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True
 

@@ -54,7 +54,7 @@ class History:
             try:
                 if line.strip():
                     self._add(json.loads(line))
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 raise InitError(
                     f"{path}, line {number} is damaged, or from a newer pyetcd; restore that line"
                     " from git or your backup, or upgrade pyetcd on this machine"

@@ -28,7 +28,7 @@ def certificate_table(cluster: ClusterFolder) -> Iterator[str]:
             rows.append((record.holder, record.file, record.expiry, status, record.serial))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
-        yield "  ".join(map(str.ljust, row, widths)).rstrip()
+        yield "  ".join(map(str.ljust, row, widths, strict=True)).rstrip()
     if cluster.is_local:
         for name, *_ in cluster.machines:
             for warning in describe_outdated(cluster.draft, cluster.admin, cluster.path / name):

@@ -55,7 +55,7 @@ def recover(root: Path) -> Outputs:
         changes = {
             path_in(root, name): None if new is None else b64decode(new) for name, _, new in entries
         }
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise InitError(f"{journal} is damaged; restore {root} from your backup") from None
     for name, old_checksum, _ in entries:
         content = read(path := path_in(root, name))

@@ -126,7 +126,7 @@ def _go_words(error: json.JSONDecodeError, text: str) -> str:
     at = error.pos
     words = _WORDS.get(error.msg)
     if error.msg.startswith("Illegal trailing comma"):
-        # Python 3.13 and later report the comma, whereas Go reports the bracket after it.
+        # Python reports the comma, whereas Go reports the bracket after it.
         at = len(text) - len(text[at + 1 :].lstrip(_BLANKS))
     elif error.msg == "Expecting ',' delimiter":
         words = f"after {_container(text[:at])}"

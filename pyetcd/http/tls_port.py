@@ -98,7 +98,7 @@ class TlsPort:
         for _ in range(_ACCEPTS_PER_ITERATION):
             try:
                 accepted, address = self._bound.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 return
             except OSError as error:
                 log.warning("cannot accept a connection: %s", error)

@@ -164,7 +164,7 @@ class Report:
         """
         try:
             values = json.loads(data)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None
         if not isinstance(values, dict):
             return None

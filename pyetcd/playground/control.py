@@ -66,7 +66,7 @@ async def is_running(ports: Ports) -> bool:
     try:
         _, text = await _request(ports, "GET", "/members", _PROBE_SECONDS)
         return tuple(json.loads(text)) == NAMES
-    except (FetchError, TypeError, ValueError):
+    except FetchError, TypeError, ValueError:
         return False
 
 

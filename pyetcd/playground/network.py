@@ -32,7 +32,7 @@ class Network:
         async def serve(reader: StreamReader, writer: StreamWriter) -> None:
             try:
                 await self._serve(name, real, reader, writer)
-            except (OSError, EOFError, Refusal):
+            except OSError, EOFError, Refusal:
                 pass  # A member was killed, or the sender is not a member.
             finally:
                 writer.close()

@@ -293,7 +293,7 @@ async def _stream(request: Request, response: ClientResponse, head: bytes) -> No
             # Poll until the client has caught up, because the stream offers no event to wait on.
             while stream.is_backlogged:  # noqa: ASYNC110
                 await asyncio.sleep(BUFFER_CHECK_SECONDS)
-    except (aiohttp.ClientError, OSError):
+    except aiohttp.ClientError, OSError:
         stream.on_disconnect = None
         stream.reset()
     else:

@@ -71,7 +71,7 @@ class Tunnels:
                 async with asyncio.TaskGroup() as directions:
                     directions.create_task(_copy(reader, to_member))
                     directions.create_task(_copy(from_member, writer))
-            except* (OSError, RuntimeError):
+            except* OSError, RuntimeError:
                 pass
             finally:
                 to_member.close()

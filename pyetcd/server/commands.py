@@ -312,7 +312,7 @@ def _unpack(data: bytes) -> tuple[Any, ...]:
 
 
 def _has_types(values: tuple[object, ...], types: tuple[Any, ...]) -> bool:
-    return len(values) == len(types) and all(map(_has_type, values, types))
+    return len(values) == len(types) and all(map(_has_type, values, types, strict=True))
 
 
 def _has_type(value: object, wanted: Any) -> bool:

@@ -46,7 +46,7 @@ def _send(method: str, url: str, body: bytes = b"", token: str = "") -> Any:
         return json.loads(answer.body)
     try:
         reason = json.loads(answer.body)["message"]
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         reason = next((status.phrase for status in HTTPStatus if status == answer.status), "")
     raise HTTPError(url, answer.status, reason, Message(), None)
 
@@ -145,6 +145,6 @@ def has_published(url: str, password: str = "") -> bool:
     try:
         token = _log_in(url, password)
         members = call(url, "cluster/member/list", token=token, linearizable=True)["members"]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return all(member.get("clientURLs") for member in members)

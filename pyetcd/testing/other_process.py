@@ -39,7 +39,7 @@ class OtherProcess:
     def leader_id(self) -> int:
         try:
             self.member_id, leader = gateway.member_and_leader(self.url, self._password)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return 0
         return leader
 

@@ -69,7 +69,7 @@ class Relay:
                         copying.create_task(direction)
             finally:
                 server.close()
-        except* (OSError, EOFError):
+        except* OSError, EOFError:
             pass  # One side closed the connection, or the server is down.
         except* asyncio.CancelledError:
             # Abort, because `close` would wait for the client to read all buffered data.

@@ -92,7 +92,7 @@ class Files:
         try:
             async with asyncio.timeout(_READ_SECONDS):
                 body = await self._thread.run(read)
-        except (TimeoutError, RuntimeError):
+        except TimeoutError, RuntimeError:
             request.respond(503, b"")
             return
         except OSError:

@@ -464,7 +464,7 @@ class LabCluster:
         before = None if self.is_silent else View(server)
         try:
             sent = action(server)
-        except (ProposalDropped, NotLeader):
+        except ProposalDropped, NotLeader:
             raise
         except (RaftError, AssertionError) as error:
             # Stop the server, as a real one would exit on these errors.

@@ -248,7 +248,7 @@ class Runner(Generic[R_co]):
         self.close_capture()
         try:
             self.application.restore(join_chunks(iter(chunks)))
-        except (RaftError, OSError):
+        except RaftError, OSError:
             raise  # Reading the snapshot failed, which is not the application's fault.
         except Exception as error:
             raise RaftError(
@@ -286,7 +286,7 @@ def _wants_context(apply: Any) -> bool:
     """Return whether `apply` has a second required parameter."""
     try:
         parameters = inspect.signature(apply).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False  # Some C functions have no signature.
     kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
     positional = [parameter for parameter in parameters if parameter.kind in kinds]

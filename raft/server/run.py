@@ -431,7 +431,7 @@ class Run:
     def _try_to_propose(self, data: bytes) -> None:
         try:
             self.node.propose(data)
-        except (ProposalDropped, Stopped):
+        except ProposalDropped, Stopped:
             pass
 
     def _ask_for_check(self) -> None:

@@ -406,7 +406,7 @@ class Server(Generic[R]):
         run = self._find_run()
         try:
             await run.members.remove(check_id(server_id), timeout)
-        except (OutcomeUnknown, Stopped):
+        except OutcomeUnknown, Stopped:
             # A server that removes itself may learn of its removal from a peer before applying it.
             if server_id != self.server_id or not run.was_removed():
                 raise

@@ -78,7 +78,7 @@ class Certificates:
         try:
             if self._states() != self._read_at:
                 self._load()
-        except (OSError, InvalidRequest):
+        except OSError, InvalidRequest:
             pass  # The files may be in the middle of being replaced.
 
     def _load(self) -> None:

@@ -92,7 +92,7 @@ class SimulatedCluster:
     def transfer(self, process: Process, transferee: int) -> None:
         try:
             process.core.transfer_leadership(transferee)
-        except (NotLeader, ProposalDropped):
+        except NotLeader, ProposalDropped:
             return
         process.arm()
         self._world.trace(f"{process.server_id:x} transfers to {transferee:x}")

@@ -103,7 +103,7 @@ class SimulatedServer:
             disk.operations_left = self._random.choice((0, 0, 0, 1, 2, 3, 5, 8))
             try:
                 process.storage.disk.write_blocking(writing)
-            except (PowerLoss, OSError):
+            except PowerLoss, OSError:
                 pass
         self._end()
         if power:

@@ -196,7 +196,7 @@ class DiskFiles:
                 # after each call.
                 self._write(descriptor, data, offset, os.RWF_DSYNC)
                 return
-            except (AttributeError, NotImplementedError):
+            except AttributeError, NotImplementedError:
                 pass  # Python builds that target an old libc (conda-forge, uv) lack RWF_DSYNC.
             except OSError as error:
                 if error.errno not in _UNSUPPORTED:
@@ -274,7 +274,7 @@ def is_at(descriptor: int, path: Path) -> bool:
     """Return whether `path` leads to an open file or directory."""
     try:
         named, opened = path.stat(), os.fstat(descriptor)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     if sys.platform == "win32":
         return named.st_ino == opened.st_ino  # Wine forgets the volume of a renamed file.

@@ -88,7 +88,7 @@ class _Process:
             self.computer.disk.operations_left = rng.choice((0, 0, 1, 2, 3))
             try:
                 self._worker.jobs[0][0]()
-            except (PowerLoss, OSError):
+            except PowerLoss, OSError:
                 pass
 
 

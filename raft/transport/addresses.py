@@ -95,7 +95,7 @@ def bind_tcp(host: str, port: int) -> socket.socket:
         # Pass bytes, because a string would trigger the slow import of Python's IDNA tables.
         name = host.encode("ascii")
         found = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         raise OSError(f"listen tcp: lookup {host}: no such host") from None
     # A name may have several addresses. Like etcd, bind one of them, and prefer IPv4.
     family, _, _, _, address = min(found, key=lambda one: one[0] != socket.AF_INET)

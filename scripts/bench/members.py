@@ -85,7 +85,7 @@ def find_leader(cluster: Cluster) -> Member:
         running = cluster.answering()
         try:
             known = [member_and_leader(member.client_url) for member in running]
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         leaders = {leader for _, leader in known}
         return next(

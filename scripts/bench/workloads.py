@@ -171,7 +171,7 @@ def seconds_until_answer(cluster: Cluster, create: Create, keys: Sequence[bytes]
     while all(member.running for member in cluster.members):
         try:
             run([create(address(cluster.members[0]), keys, Values())])
-        except (OSError, Refused):
+        except OSError, Refused:
             time.sleep(PAUSE_SECONDS)
         else:
             return time.perf_counter() - started

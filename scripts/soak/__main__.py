@@ -69,7 +69,7 @@ def main() -> int:
         use_last_release(cluster)
     try:
         totals = asyncio.run(soak(arguments, cluster, network, go_program))
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         shutil.rmtree(directory)
         return 130
     finally:

@@ -97,7 +97,7 @@ async def malformed(scene: Scene) -> None:
                 )
                 async with asyncio.timeout(0.2):
                     await reader.read(1_000)
-            except (OSError, TimeoutError):
+            except OSError, TimeoutError:
                 pass
             else:
                 writer.transport.abort()

@@ -223,7 +223,7 @@ class Cluster:
                 try:
                     if answer := await self.ask(member, method, path, body=body):
                         return answer
-                except (NoAnswer, ValueError):
+                except NoAnswer, ValueError:
                     pass  # the next one may answer
         return None
 
@@ -285,7 +285,7 @@ class Cluster:
             path = "/v2/keys/soak-health"
             await self.ask(member, "PUT", path, {"value": member.name})
             return True
-        except (NoAnswer, ValueError):
+        except NoAnswer, ValueError:
             return False
 
     async def votes(self, member: Member) -> bool:
@@ -294,7 +294,7 @@ class Cluster:
             return False
         try:
             listing = await self.ask(member, "GET", "/members")
-        except (NoAnswer, ValueError):
+        except NoAnswer, ValueError:
             return False
         voters = [listed for listed in listing if not listed.get("isLearner")]
         return any(member.process.peer_url in voter["peerURLs"] for voter in voters)
@@ -312,7 +312,7 @@ class Cluster:
         async def question() -> bool:
             try:
                 states[:] = [await self._contents(member) for member in self.running()]
-            except (NoAnswer, ValueError, KeyError):
+            except NoAnswer, ValueError, KeyError:
                 return False
             return all(state == states[0] for state in states)
 

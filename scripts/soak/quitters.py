@@ -88,7 +88,7 @@ class Quitter:
             try:
                 await self._random.choice(ways)()
                 self.outcomes["answered"] += 1
-            except (V3Error, NoAnswer, TimeoutError):
+            except V3Error, NoAnswer, TimeoutError:
                 self.outcomes["not answered"] += 1
 
     def _patience(self) -> float:

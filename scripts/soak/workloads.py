@@ -236,7 +236,7 @@ class Writers(Keys):
             try:
                 answer = await client.ask("GET", path, seconds=1.0)
                 fields = answer.json()
-            except (NoAnswer, json.JSONDecodeError):
+            except NoAnswer, json.JSONDecodeError:
                 continue
             if fields.get("errorCode") == EVENT_INDEX_CLEARED:
                 segment = Segment(answer.etcd_index)
@@ -264,7 +264,7 @@ class Writers(Keys):
                         self.segments.append(segment)
                         async for line in response.content:
                             segment.events.append(_event(json.loads(line)))
-            except (NoAnswer, ClientError, OSError):
+            except NoAnswer, ClientError, OSError:
                 pass
             await client.pause(0.05)
 

@@ -165,7 +165,7 @@ class Clients:
                         found = await client.get(COUNTER)
                         await client.put(COUNTER, str(int(found.value if found else 0) + 1))
                         self.counted += 1
-                except (Unavailable, LeaseLost):
+                except Unavailable, LeaseLost:
                     self.uncertain += 1
                 await asyncio.sleep(PAUSE_SECONDS)
 

@@ -26,7 +26,7 @@ from scripts.harness.processes import Cluster
 from scripts.v3_messages import read_definitions
 from tests.comparison.steps import USERS, Fields, Step
 
-Responses = Generator[Fields, None, None]
+Responses = Generator[Fields]
 
 # The election timeout is long because an election would make requests fail on one side only.
 FLAGS = ("--bcrypt-cost=4", "--election-timeout=5000", "--auth-token-ttl=3600")

@@ -76,7 +76,7 @@ def eventually(attempt: Callable[[], T]) -> T:
             result = attempt()
             assert result
             return result
-        except (AssertionError, ClientError, subprocess.CalledProcessError):
+        except AssertionError, ClientError, subprocess.CalledProcessError:
             if time.monotonic() > deadline:
                 raise
         time.sleep(0.2)

@@ -93,7 +93,7 @@ def restart_after_timeouts(patch: pytest.MonkeyPatch, *, while_connected: bool) 
     async def broken(stream: EventStream, progress: bool = False) -> None:
         try:
             await wait(stream, progress)
-        except (TimeoutError, asyncio.CancelledError):
+        except TimeoutError, asyncio.CancelledError:
             task = stream._feed._task
             if task is not None and (stream._connection._stream is not None) == while_connected:
                 task.cancel()

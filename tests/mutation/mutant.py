@@ -34,4 +34,4 @@ class Mutant:
 
 def _common_length(first: str, second: str) -> int:
     """Return the number of characters with which both texts begin."""
-    return sum(takewhile(bool, map(eq, first, second)))
+    return sum(takewhile(bool, map(eq, first, second, strict=False)))

@@ -113,7 +113,7 @@ def _members(path: str, value: object) -> Iterator[str]:
         return
     try:
         parameters = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):  # written in C
+    except TypeError, ValueError:  # written in C
         return
     for position, parameter in enumerate(parameters):
         if parameter.kind is parameter.VAR_KEYWORD:

@@ -52,7 +52,7 @@ class Machine:
         return path
 
     def make(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        command = ["make", "-sf", MAKEFILE, "SYSTEM_PYTHON=false", ".venv/runtime.stamp"]
+        command = ["make", "-sf", MAKEFILE, ".venv/runtime.stamp"]
         return subprocess.run(
             [*command, *arguments],
             cwd=self.directory,
@@ -69,33 +69,33 @@ def machine(tmp_path):
 
 @pytest.mark.parametrize("arguments", [[], ["PYTHON=python3"]])
 def test_old_python_is_reported_until_a_newer_one_is_installed(machine, arguments):
-    machine.install("python3", 9)
+    machine.install("python3", 14)
     failed = machine.make(*arguments)
     assert failed.returncode
-    assert re.search(r"needs Python 3.11 or newer.*\(Python 3.9\)", failed.stderr)
+    assert re.search(r"needs Python 3.15 or newer.*\(Python 3.14\)", failed.stderr)
     assert not (machine.directory / ".venv").exists()
-    machine.install("python3.12", 12)
-    assert "installed with 3.12" in machine.make().stdout
+    machine.install("python3.15", 15)
+    assert "installed with 3.15" in machine.make().stdout
 
 
-@pytest.mark.parametrize(("existing", "used"), [(9, 12), (11, 11)])
+@pytest.mark.parametrize(("existing", "used"), [(14, 16), (15, 15)])
 @pytest.mark.parametrize("has_pip", [True, False])
 def test_environment_is_replaced_only_if_it_is_too_old(machine, existing, used, has_pip):
     subprocess.run([machine.install("other", existing), "-m", "venv"], cwd=machine.directory)
     pip = machine.directory / ".venv/bin/pip"
     if not has_pip:
         pip.unlink()
-    machine.install("python3", 12)
+    machine.install("python3", 16)
     assert f"installed with 3.{used}" in machine.make().stdout
     assert pip.exists()
 
 
 def test_environment_is_replaced_after_its_python_was_uninstalled(machine):
-    python = machine.install("python3.11", 11)
-    assert "installed with 3.11" in machine.make().stdout
+    python = machine.install("python3.15", 15)
+    assert "installed with 3.15" in machine.make().stdout
     python.unlink()
-    machine.install("python3.12", 12)
-    assert "installed with 3.12" in machine.make().stdout
+    machine.install("python3", 16)
+    assert "installed with 3.16" in machine.make().stdout
 
 
 @pytest.mark.parametrize("changed", [None, "pyproject.toml", LOCK])

@@ -59,7 +59,7 @@ def http1(data: bytes) -> None:
         for read in (read_form, lambda received: read_value(received.body)):
             try:
                 read(got)
-            except (FormError, BadBody):
+            except FormError, BadBody:
                 pass
         got.respond(200, b"", got.path)
 

@@ -44,7 +44,7 @@ class Upstream:
                 await self.act(request, writer)
                 if request.partition(b"\r\n")[0].endswith(b" HTTP/1.0"):
                     return  # The end of the connection ends the answer.
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()

@@ -171,7 +171,7 @@ def read_changes(location: Location, file: ChangeFile) -> Changes:
 
 def read_ahead(
     files: Iterable[tuple[Location, ChangeFile]],
-) -> Generator[tuple[ChangeFile, Future[Changes]], None, None]:
+) -> Generator[tuple[ChangeFile, Future[Changes]]]:
     """Yield each file with a future for its contents. Background threads read a few files ahead."""
 
     def read(location: Location, file: ChangeFile, content: Future[Changes]) -> None:

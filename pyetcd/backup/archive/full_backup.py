@@ -187,7 +187,8 @@ def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
 
 def _with_records(summary: Summary, records: list[Any]) -> Summary:
     try:
-        ancestry, beginning, spans, offset, shipped, v2_index, marks = [*records, *[None] * 3][:7]
+        padded: list[Any] = [*records, *[None] * 3]
+        ancestry, beginning, spans, offset, shipped, v2_index, marks = padded[:7]
         if beginning is not None:
             time, others = beginning
             beginning = Beginning(
@@ -204,7 +205,7 @@ def _with_records(summary: Summary, records: list[Any]) -> Summary:
             v2_index=None if v2_index is None else operator.index(v2_index),
             has_markers=bool(marks),
         )
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise ValueError("it has an invalid summary") from None
 
 

@@ -28,7 +28,8 @@ def find_awaiting(
         sources = [survey.source_of(copy) for copy in branch]
         own = [history for _, history in sources]
         rest = ([one for one in each.listing.histories if one not in own] for each in listed)
-        later = max(each.revisions_after(*state) for each in map(Branches.limited_to, listed, rest))
+        limited = map(Branches.limited_to, listed, rest, strict=True)
+        later = max(each.revisions_after(*state) for each in limited)
         # The estimate has a margin for any change files that the omitted backups leave behind.
         margin = 2 * SKIPPED_REVISIONS
         for earlier in (later, max(later - margin, 0)):

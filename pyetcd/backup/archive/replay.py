@@ -176,7 +176,7 @@ def has_no_keys(branches: Branches, history: History) -> bool:
         return False
     try:
         replay = _replay(branches, history)
-    except (BackupError, PermissionError):
+    except BackupError, PermissionError:
         return False
     is_damaged = replay.problems or replay.is_cut_short
     return not (is_damaged or count_keys(replay.state.v2, replay.state.v3))

@@ -259,7 +259,7 @@ class ScheduledBackups:
             self._marker_due.clear()
             try:
                 self._is_marked = self._is_marked or await self._mark(None)
-            except (BackupError, OSError):  # The backups report storage failures.
+            except BackupError, OSError:  # The backups report storage failures.
                 await asyncio.sleep(_FIRST_RETRY_SECONDS)
             else:
                 await self._marker_due.wait()
@@ -274,7 +274,7 @@ class ScheduledBackups:
             self._checked_at = now
             try:
                 await self._worker.run(partial(self._ambiguity.run, self._history_id))
-            except (BackupError, OSError):
+            except BackupError, OSError:
                 pass  # Storage failures are reported by the backup task.
             except Exception:
                 log.exception("could not check the backups of other clusters")

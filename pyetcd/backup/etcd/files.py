@@ -353,7 +353,7 @@ def check_stopped(log: Path) -> None:
                 # etcd 2 locks with flock, and etcd 3 with fcntl.
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
                 fcntl.lockf(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-            except (BlockingIOError, PermissionError):
+            except BlockingIOError, PermissionError:
                 raise ValueError(
                     "a running member uses it: stop the member, or save a snapshot with etcdctl"
                 ) from None

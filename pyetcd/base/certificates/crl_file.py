@@ -90,7 +90,7 @@ def _add_list(file: CrlFile, crl: "x509.CertificateRevocationList") -> None:
     for entry in crl:
         try:
             extensions = entry.extensions
-        except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        except ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
             extensions, is_complete = x509.Extensions([]), False
         is_complete = is_complete and _are_understood(extensions)
         for extension in extensions:

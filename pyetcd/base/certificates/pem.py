@@ -46,7 +46,7 @@ def read_certificates(path: Path) -> list[bytes]:
             for block in read_blocks(read_file(path))
             if block.startswith((_BEGIN + b"CERTIFICATE-", _BEGIN + b"X509 CERTIFICATE-"))
         ]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
 
 

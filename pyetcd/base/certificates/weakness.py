@@ -47,7 +47,7 @@ def weakness_in(chain: Iterable[bytes], refused: frozenset[Weakness]) -> str:
 
     try:
         found = weaknesses_of(map(x509.load_der_x509_certificate, chain)) & refused
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return "the certificate may be too weak: it cannot be parsed"
     return f"the certificate is too weak: {describe(found)}" if found else ""
 

@@ -32,7 +32,7 @@ def parse_moment(text: str, now: float | None = None) -> float:
             raise ValueError
     except _UnclearTime as error:
         raise ValueError(f'"{text}" {error}') from None
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         raise ValueError(f'invalid time "{text}": expected {EXAMPLES}') from None
     if moment > now:
         raise ValueError(f'"{text}" is in the future: expected {EXAMPLES}')

@@ -13,5 +13,5 @@ def commit() -> str:
             command = ["git", "-C", str(sources), "rev-parse", "--short", "HEAD"]
             return subprocess.run(command, capture_output=True, text=True).stdout.strip()
         return metadata.version("pyetcd-server").partition("+g")[2]
-    except (OSError, metadata.PackageNotFoundError):
+    except OSError, metadata.PackageNotFoundError:
         return ""

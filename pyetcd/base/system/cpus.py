@@ -22,7 +22,7 @@ def _quota(cgroup: Path) -> float:
         try:
             words = b" ".join((cgroup / name).read_bytes() for name in names).split()
             quota, period = map(int, words)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue  # The file belongs to the other version of cgroups, or it contains "max".
         if quota > 0 and period > 0:
             return quota / period

@@ -29,7 +29,7 @@ def container_limit(root: Path = Path("/")) -> int | None:
     for path in _limit_files(root):
         try:
             limits.append(int(path.read_bytes()))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             pass  # The container hides the file, or it contains "max".
     return min((limit for limit in limits if 0 < limit < _NO_LIMIT), default=None)
 
@@ -54,7 +54,7 @@ def machine_memory(root: Path = Path("/")) -> int | None:
         return None
     try:
         return max(os.sysconf("SC_PHYS_PAGES"), 0) * mmap.PAGESIZE or None
-    except (AttributeError, ValueError, OSError):
+    except AttributeError, ValueError, OSError:
         return None
 
 
@@ -64,7 +64,7 @@ def anonymous_memory() -> int:
         with open("/proc/self/statm", "rb", buffering=0) as file:
             resident, file_backed = file.read().split()[1:3]
         return (int(resident) - int(file_backed)) * mmap.PAGESIZE
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 
@@ -94,5 +94,5 @@ def _call_glibc(function: str, *arguments: int) -> None:
             import ctypes
 
             getattr(ctypes.CDLL(None), function)(*arguments)
-        except (ImportError, OSError, AttributeError):
+        except ImportError, OSError, AttributeError:
             pass  # not glibc

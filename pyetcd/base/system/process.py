@@ -65,7 +65,7 @@ def name_process() -> None:
         # If the command was found in PATH, argv[0] holds its full path. Show only the name instead.
         first = name if directory in os.get_exec_path() else sys.argv[0]
         _replace_arguments([first, *sys.argv[1:]])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         pass  # /proc/self exists only on Linux, and sandboxes may protect or truncate its files.
 
 
@@ -177,9 +177,9 @@ def raise_descriptor_limit() -> None:
         usual, most = resource.getrlimit(resource.RLIMIT_NOFILE)
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             resource.setrlimit(resource.RLIMIT_NOFILE, (max(usual, _MACOS_DESCRIPTORS), most))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         pass  # A sandbox may forbid raising the limit; keep the current one.
 
 

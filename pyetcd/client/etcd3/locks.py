@@ -62,7 +62,7 @@ class Lock:
                 return False
             try:
                 self.etcd_client.watch_once(self.key, left, start_revision=taken_at + 1)
-            except (WatchTimedOut, RevisionCompactedError):
+            except WatchTimedOut, RevisionCompactedError:
                 pass
             except ConnectionFailedError as error:
                 if not isinstance(error.__cause__, CannotResume):

@@ -274,7 +274,7 @@ class _Candidate:
                     await wait_for_change(self._client, self.key, event.etcd_index)
             except KeyNotFound:
                 return
-            except (ClientError, EtcdError):
+            except ClientError, EtcdError:
                 pass  # Only the refreshes decide whether the lock survives an outage.
 
     def _on_lost(self, _keeper: asyncio.Task[None]) -> None:

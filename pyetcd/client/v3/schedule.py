@@ -104,7 +104,7 @@ class Schedule:
         try:
             with leadership._tenure.interrupting(leadership.lease.id):
                 listing = await read(self._gateway, oldest)
-        except (LeaseLost, Refused, Unavailable):
+        except LeaseLost, Refused, Unavailable:
             return True
         return any(not explain_foreign_key(self._name, kv) for kv in listing.kvs[1:])
 

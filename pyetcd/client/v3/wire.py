@@ -376,7 +376,7 @@ def counted(name: str, number: Any, least: int | None = None) -> int:
     """
     try:
         whole = int(number)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         whole = None
     if whole is None or (not isinstance(number, str) and whole != number):
         raise ValueError(f"{name} must be a whole number, not {number!r}")

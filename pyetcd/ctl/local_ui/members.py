@@ -115,7 +115,7 @@ class Members:
                 for member in json.loads(members.body)
                 for client_url in dict(member).get("clientURLs") or ()
             }
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             text = f"{url} does not respond like a member (HTTP {members.status})"
             raise ClientError(text) from None
         return _Report(b"canEdit = true" in settings.body, ids)

@@ -32,7 +32,7 @@ async def add(client: Client, name: str) -> None:
     """Create a role without permissions."""
     try:
         await client.auth.role(name)
-    except (ClientError, EtcdError):
+    except ClientError, EtcdError:
         pass  # A missing role is expected. Other errors are left for `add_role` to report.
     else:
         raise refuse(f"Role {name} already exists")

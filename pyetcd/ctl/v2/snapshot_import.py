@@ -116,7 +116,7 @@ def store_of(data: bytes) -> dict[str, Any]:
             raise BadSnapshot("the checksum of the snapshot does not match")
         try:
             data = base64.b64decode(parse_object(rest).get("state") or b"", validate=True)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise BadSnapshot("the snapshot holds no store") from None
     return parse_object(data)
 
@@ -124,7 +124,7 @@ def store_of(data: bytes) -> dict[str, Any]:
 def parse_object(data: bytes) -> dict[str, Any]:
     try:
         value = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise BadSnapshot("the file is not an etcd 0.4 snapshot") from None
     if not isinstance(value, dict):
         raise BadSnapshot("the file is not an etcd 0.4 snapshot")
@@ -156,6 +156,6 @@ def ttl_of(node: dict[str, Any], path: str, now: datetime) -> int:
         return 0
     try:
         left = (datetime.fromisoformat(text) - now).total_seconds()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise BadSnapshot(f"{path} expires at {text}, which is not a valid time") from None
     return math.ceil(left) or -1

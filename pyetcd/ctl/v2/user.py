@@ -32,7 +32,7 @@ async def add(client: Client, argument: str) -> None:
     name = argument.partition(":")[0]
     try:
         await client.auth.user(name)
-    except (ClientError, EtcdError):
+    except ClientError, EtcdError:
         pass  # A missing user is expected. Other errors are left for `add_user` to report.
     else:
         raise refuse(f"User {name} already exists")

@@ -72,7 +72,7 @@ async def _is_v2_open(cluster: ClusterClient) -> bool:
     try:
         answer = await cluster.endpoints.send(EndpointRequest("GET", "/v2/auth/enable"))
         return answer.status == 200 and json_object(answer.body).get("enabled") is False
-    except (ClientError, TimeoutError):
+    except ClientError, TimeoutError:
         return False
 
 
@@ -171,7 +171,7 @@ async def _v2_rejects(cluster: ClusterClient, user: Credentials) -> bool:
     cluster.endpoints.authorization = user.header()
     try:
         return (await cluster.endpoints.send(EndpointRequest("GET", "/v2/keys/_"))).status == 401
-    except (ClientError, TimeoutError):
+    except ClientError, TimeoutError:
         return False
 
 

@@ -339,7 +339,7 @@ async def _require_member(client: ClusterClient, target: _Target) -> None:
     answer = await client.endpoints.ask(target.url, request)
     try:
         member_ids = [member["id"] for member in json.loads(answer.body)]
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return
     if member_ids and target.member_id not in member_ids:
         raise ClientError(

@@ -93,6 +93,6 @@ def _is_yaml(text: str) -> bool:
 
     try:
         nodes = list(yaml.compose_all(text, yaml.SafeLoader))
-    except (yaml.YAMLError, RecursionError):
+    except yaml.YAMLError, RecursionError:
         return False
     return any(isinstance(node, yaml.CollectionNode) for node in nodes)

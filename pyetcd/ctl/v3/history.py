@@ -156,7 +156,7 @@ async def _deletion(cluster: ClusterClient, key: bytes, newest: int) -> int:
         found = await cluster.call(
             rpc.RangeRequest(key), rpc.RangeResponse, method="Browse.History"
         )
-    except (Refused, NotEtcd):
+    except Refused, NotEtcd:
         return 0
     if found.header is None or found.header.revision < newest:
         return 0

@@ -33,7 +33,7 @@ async def list_(cluster: ClusterClient, folder: str = "") -> None:
 
 async def children(
     cluster: ClusterClient, prefix: bytes, *, serializable: bool = False
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield the keys under a prefix in order, collapsing each subfolder into a single name."""
     start, end = selected(prefix, prefix=True)
     last = None

@@ -119,7 +119,7 @@ def operation(line: str) -> rpc.RequestOp:
         if not words:
             raise _invalid(f"invalid txn compare request: {line}")
         flags = command.make_context(command.name, words, click.get_current_context()).params
-    except (ValueError, StopIteration, click.UsageError, click.exceptions.Exit):
+    except ValueError, StopIteration, click.UsageError, click.exceptions.Exit:
         raise _invalid(f"invalid txn request: {line}") from None
     args = flags.pop("args")
     if command is get:

@@ -143,7 +143,7 @@ async def _show_progress(followed: list["_Watch"]) -> None:
             async with asyncio.timeout(_PROGRESS_SECONDS):
                 revision = await running.reached()
             click.echo(f"progress notify: {revision}")
-        except (ClientError, TimeoutError):
+        except ClientError, TimeoutError:
             click.echo("a watch is still printing old events, or no member is responding", err=True)
 
 

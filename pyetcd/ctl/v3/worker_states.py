@@ -163,7 +163,7 @@ async def wait_for_workers(
     while True:
         try:
             states = await read_states(cluster, folder, since)
-        except (Unavailable, TimeoutError):
+        except Unavailable, TimeoutError:
             if time.monotonic() >= deadline:
                 raise
         else:

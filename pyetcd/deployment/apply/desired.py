@@ -221,6 +221,6 @@ def _has_pyetcd(name: str, content: bytes) -> bool:
         else:
             with tarfile.open(fileobj=BytesIO(content)) as archive:
                 paths = archive.getnames()
-    except (tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError, OSError):
+    except tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError, OSError:
         return False
     return any(Path(path).match("pyetcd/version.py") for path in paths)

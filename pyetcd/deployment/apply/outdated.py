@@ -110,7 +110,7 @@ def _undone_trust(desired: Desired, installed: Installed) -> Iterator[str]:
         seconds, _, content = installed.text("trust").partition("\n")
         changed_at = datetime.fromtimestamp(int(seconds), UTC)
         record = {kind: {*entries} for kind, entries in json.loads(content).items()}
-    except (ValueError, TypeError, AttributeError):
+    except ValueError, TypeError, AttributeError:
         return
     for port, bundle, crl in ("client", "ca.pem", CRL), ("peer", "peer-ca.pem", PEER_CRL):
         trusted = record.get(f"{port} fingerprint", set())

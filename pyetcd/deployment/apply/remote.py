@@ -173,7 +173,7 @@ class Relay:
             self.process.stdin.flush()
             line = _in_background(self.process.stdout.readline).result(2 * RESPONSE_SECONDS)
             data, problem, is_refused = json.loads(line)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.process.kill()
             self.process.wait()
             raise OSError("the SSH connection was lost") from None

@@ -121,7 +121,7 @@ class Reader:
                     if _FILE_NAME.fullmatch(name := PurePosixPath(entry.name).name)
                     if entry.isfile() and (file := archive.extractfile(entry))
                 }
-        except (StepFailed, tarfile.TarError, zlib.error, EOFError):
+        except StepFailed, tarfile.TarError, zlib.error, EOFError:
             return {}
 
     def _read(self, host: str) -> Reading:
@@ -158,7 +158,7 @@ def _parse(installed: Installed) -> Reading:
                 pairs[file] = KeyPair.load(content + b"\n" + files[bundle], key)
             elif file in (CRL, PEER_CRL):
                 read_entries(content)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise InitError(f"its {file} is missing or damaged") from None
     found = settings.parse(files[SETTINGS], SETTINGS_PATH)
     variables = {variable: text for variable, text in found.items() if text}

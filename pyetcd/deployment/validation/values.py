@@ -166,7 +166,7 @@ def _form_doubt(name: str, text: str) -> str:
         try:
             if any(limit < 0 for limit in json.loads(text).values()):
                 return "expected limits that are not negative"
-        except (ValueError, TypeError, AttributeError):
+        except ValueError, TypeError, AttributeError:
             return """expected JSON in single quotes, such as '{"maxsize":100}'"""
     for host, port in _addresses(name, text):
         if port == 0:

@@ -132,7 +132,7 @@ class BranchStart:
             return RaiseRevisions(bump, floor, now, 0)
         # Release 1.4 can only jump to the floor, which is better than repeating revisions.
         skipped = (state.revision for state in server.applier.states)
-        would_repeat = any(map(ge, bump.known, skipped))
+        would_repeat = any(map(ge, bump.known, skipped, strict=False))
         if self._all_understand(STARTS_BRANCHES) and (bump.needs_floor or would_repeat):
             return StartBranch(now, max(bump.known), 0)
         return None

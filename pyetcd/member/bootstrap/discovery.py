@@ -320,7 +320,7 @@ def _object(body: bytes) -> dict[str, object]:
     """Parse `body` as a JSON object. Return an empty dict if it is anything else."""
     try:
         parsed = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return parsed if isinstance(parsed, dict) else {}
 

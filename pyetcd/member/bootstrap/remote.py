@@ -115,7 +115,7 @@ async def first_cluster(
 
 async def running_clusters(
     urls: Sequence[str], network: Network, *, timeout_seconds: float
-) -> AsyncGenerator[RemoteCluster, None]:
+) -> AsyncGenerator[RemoteCluster]:
     """Yield all valid responses as they arrive. Use with `aclosing`."""
     async with aclosing(_ask_all(urls, network, timeout_seconds)) as answers:
         async for answer in answers:
@@ -176,7 +176,7 @@ async def resolve_host(host: str) -> str | None:
     try:
         async with asyncio.timeout(RESOLVE_SECONDS):
             found = await look_up(host)
-    except (OSError, UnicodeError):  # TimeoutError is an OSError
+    except OSError, UnicodeError:  # TimeoutError is an OSError
         return None
     # Choose an address deterministically, because DNS servers vary the order of their results.
     return min(found, key=lambda address: (":" in address, address)).partition("%")[0]
@@ -202,7 +202,7 @@ def real_network(tls: Callable[[], SSLContext]) -> Network:
 
 async def _ask_all(
     urls: Iterable[str], network: Network, timeout_seconds: float
-) -> AsyncGenerator[Finding, None]:
+) -> AsyncGenerator[Finding]:
     tasks = [asyncio.create_task(_ask(url, network, timeout_seconds)) for url in urls]
     try:
         for done in asyncio.as_completed(tasks):
@@ -260,7 +260,7 @@ def _read_waiting(url: str, body: bytes) -> Finding:
                 return Failure(url, "is starting with --force-new-cluster", claim=claim)
             case _:
                 pass
-    except (ValueError, RecursionError):  # BadMembers is a ValueError
+    except ValueError, RecursionError:  # BadMembers is a ValueError
         pass
     return Failure(url, "responded with status 503")
 

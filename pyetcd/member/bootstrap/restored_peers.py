@@ -76,7 +76,7 @@ class RestoredPeers:
                         return Ancestry.decode(record) if is_foreign else None
                     case _:
                         pass
-            except (Unreachable, TimeoutError, ValueError, RecursionError):
+            except Unreachable, TimeoutError, ValueError, RecursionError:
                 continue  # The peer is not running yet, or its release lacks this endpoint.
         return None
 

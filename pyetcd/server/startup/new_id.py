@@ -22,7 +22,7 @@ def saved_id(config: Config) -> int:
         return 0
     try:
         saved = int((config.data_dir / NAME).read_text())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0  # A crash can leave an empty file.
     return saved if 0 < saved <= MAX_EXACT_ID else 0
 

@@ -159,7 +159,9 @@ class Restorer:
         tree = self.tree
         directory: str | None = None
         siblings: dict[str, KeyNode] = {}
-        nodes = map(KeyNode, paths, values, created, modified, map(_expiration_of, expirations))
+        nodes = map(
+            KeyNode, paths, values, created, modified, map(_expiration_of, expirations), strict=True
+        )
         for path, node in zip(paths, nodes, strict=True):
             cut = path.rfind("/")
             # Most nodes have the same parent as the previous one.

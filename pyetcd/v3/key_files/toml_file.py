@@ -1,7 +1,6 @@
 """Parses TOML into a tree of strings. `tomllib` cannot pause, and gives no lines for values."""
 
 import re
-import sys
 import tomllib
 from datetime import date, time
 from typing import Final
@@ -9,7 +8,7 @@ from typing import Final
 from pyetcd.v3.key_files.documents import InvalidFile, Node, check_depth, decoded, likely_cause
 
 # `tomllib` cannot tell a mistake from the syntax of a later version.
-_SUPPORTED: Final = f"; expected TOML {'1.1' if sys.version_info >= (3, 15) else '1.0'}"
+_SUPPORTED: Final = "; expected TOML 1.1"
 # `tomllib` needs time and memory in proportion to the square of the parts of a dotted name.
 _MAX_DOTS: Final = 16
 _PART: Final = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+"""

@@ -79,7 +79,7 @@ class Signatures:
             decoded = urlsafe_b64decode(signature + "==")
             if self._algorithm.verify(content.encode(), self._public, decoded):
                 return jwt.decode(f"{content}.", options=_VALIDATION)
-        except (ValueError, TypeError, OverflowError, jwt.InvalidTokenError):
+        except ValueError, TypeError, OverflowError, jwt.InvalidTokenError:
             pass
         return None
 

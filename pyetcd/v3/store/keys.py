@@ -158,7 +158,9 @@ class Keys:
     def names(self, key: bytes, range_end: bytes, *, deleted: bool = False) -> Iterator[bytes]:
         """Iterate over the live or deleted keys of a range. A write invalidates the iterator."""
         keys = self._deleted if deleted else self._present
-        return iter(keys.irange(key, None if range_end == b"\0" else range_end, (True, False)))
+        end = None if range_end == b"\0" else range_end
+        names: Iterator[bytes] = iter(keys.irange(key, end, (True, False)))
+        return names
 
     def versions(self) -> Iterable[Version]:
         """Return the newest version of each key, deletions included."""

@@ -140,7 +140,7 @@ def _trace(name: str, commands: list[str], cluster: LabCluster, paper: Paper) ->
             is_first = line.startswith("cluster")
             yield line if line.startswith("#") else f"> {line}{f' core={name}' if is_first else ''}"
             yield from cluster.execute(line)
-    except (LabError, Mistake, Endless):
+    except LabError, Mistake, Endless:
         # The last command is expected to fail, and the mistake has already been explained.
         if cluster.receiving:
             yield f"{cluster.receiving.recipient} receives {describe_envelope(cluster.receiving)}"

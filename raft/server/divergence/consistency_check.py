@@ -240,7 +240,7 @@ class ConsistencyCheck:
     def _encode(self, value: object) -> bytes:
         try:
             return cast("bytes", self._pack(value))
-        except (ValueError, TypeError, OverflowError, RecursionError):
+        except ValueError, TypeError, OverflowError, RecursionError:
             return b""
 
     def _digest_state(self) -> Digests:

@@ -206,7 +206,7 @@ class Members:
         try:
             await self.transport.ask(server_id, self.state.urls[server_id], _INVITATION)
             return
-        except (PeerRejected, OSError, KeyError):
+        except PeerRejected, OSError, KeyError:
             pass
         try:
             await self._ask(server_id, url, None)
@@ -332,7 +332,7 @@ class Members:
             answer = await self.transport.ask(server_id, url, _INVITATION)
         except StepTimeout as error:
             return None, error.is_connected
-        except (PeerRejected, OSError):
+        except PeerRejected, OSError:
             return None, False
         # The earliest releases report no index, so only the leader's view of their log counts.
         return int(answer) if answer.isdecimal() else wanted_index, False

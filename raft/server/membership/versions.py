@@ -48,7 +48,7 @@ class Versions:
             context = bytes(KEY_BYTES) + encode_urls({}, version)
             try:
                 self._node.propose_config(ConfigChange((change,), context))
-            except (ProposalDropped, Stopped):
+            except ProposalDropped, Stopped:
                 pass
             self._timer = asyncio.get_running_loop().call_later(_RETRY_SECONDS, self.look)
 

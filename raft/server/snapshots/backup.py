@@ -56,7 +56,7 @@ def find_checksum(backup: Path) -> str:
     try:
         first = next(chunks, b"")
         decode_urls(SnapshotHeader.decode(first).urls)
-    except (DecodeError, ValueError, TypeError, IndexError, AttributeError):
+    except DecodeError, ValueError, TypeError, IndexError, AttributeError:
         raise InvalidRequest(f"{backup} is not a raft.Server snapshot") from None
     checksum = crc32(first)
     for chunk in chunks:

@@ -57,7 +57,7 @@ class Trial(NamedTuple):
         try:
             saved = json.loads((self.directory / "outcomes.json").read_text())
             return {name: Outcome(**saved[name]) for name in self.libraries}
-        except (FileNotFoundError, KeyError, json.JSONDecodeError):
+        except FileNotFoundError, KeyError, json.JSONDecodeError:
             return {}
 
     def discard(self) -> None:

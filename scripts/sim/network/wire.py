@@ -85,7 +85,7 @@ class Call(Link):
                 self.hang_up()
                 self._on_answer(self.answer)
 
-    def _parse(self) -> Generator[None, bytes, None]:
+    def _parse(self) -> Generator[None, bytes]:
         """Parse one response. Each `yield` receives the next bytes."""
         data = b""
         while b"\r\n\r\n" not in data:

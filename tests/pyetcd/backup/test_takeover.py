@@ -123,7 +123,7 @@ def interrupt(config: Config, step: int, error: BaseException) -> bool:
             patch.setattr(os, name, failing(getattr(os, name)))
         try:
             take_over(config, MEMORY)
-        except (Killed, OSError):
+        except Killed, OSError:
             pass
     return next(calls) > step
 

@@ -34,7 +34,7 @@ class Peer:
         try:
             while await reader.readuntil(b"\r\n\r\n"):
                 self.requests.put_nowait(writer)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             self.connections.discard(writer)
         finally:
             writer.close()

@@ -79,6 +79,6 @@ def test_forced_start_of_a_restored_member_exceeds_its_data_and_both_requests() 
         applier.states[0].store.skip_to(stored)
         command = RaiseRevisions(forced, FLOOR, IN_2026, 3)
         applier.apply([raft.Entry(8, 3, raft.NORMAL, encode(FORCED, command), 0)])
-        index, revision, step, _ = map(max, restored, forced)
+        index, revision, step, _ = map(max, restored, forced, strict=True)
         expected = [max(index, stored) + step, revision + step]
         assert [state.revision for state in applier.states] == expected

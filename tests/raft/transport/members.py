@@ -364,7 +364,7 @@ async def _handle(
 ) -> None:
     try:
         await handle(reader, writer)
-    except (OSError, EOFError):
+    except OSError, EOFError:
         pass
     finally:
         writer.transport.abort()

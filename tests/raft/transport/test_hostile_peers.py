@@ -76,7 +76,7 @@ def test_malformed_greetings_do_no_harm(run: Run, seed: int) -> None:
                         async with time_limit():
                             try:
                                 codes.add((await read_answer(reader))[0])
-                            except (OSError, EOFError):
+                            except OSError, EOFError:
                                 pass
         assert {ACCEPTED, REJECTED} <= codes
 

@@ -127,7 +127,7 @@ def describe_choice(flag: str, branches: Branches, history: History, show_locati
     flag += f" {history[-1].name.file}"
     try:
         _, v2, v3, _ = replay_to(branches, history)
-    except (BackupError, PermissionError):
+    except BackupError, PermissionError:
         return f"{flag} (unreadable)"
     written = v3.revision_times.time_of(v3.store.revision)
     last_write = f", last write: {show_moment(written)}" if written else ""

@@ -88,7 +88,7 @@ def read_contents(branches: Branches, history: History, fork: Ancestry | None) -
     try:
         shared = _read_fork(branches, history, fork) if fork else None
         state = replay_to(branches, history)
-    except (BackupError, PermissionError):
+    except BackupError, PermissionError:
         return None
     keys = count_keys(state.v2, state.v3)
     contents = Contents(keys, state.v3.store.revision, state.v3.revision_times, fork)

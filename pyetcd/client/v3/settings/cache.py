@@ -83,7 +83,7 @@ class CacheFile:
                 raise ValueError
             prefix, endpoints = fields["prefix"], {*fields["endpoints"]}
             snapshot = Snapshot(**fields["snapshot"])
-        except (ValueError, TypeError, KeyError, RecursionError):
+        except ValueError, TypeError, KeyError, RecursionError:
             raise ValueError("it is damaged") from None
         if prefix != self._prefix:
             raise ValueError(f"it is for the prefix {prefix!r}, not {self._prefix!r}")

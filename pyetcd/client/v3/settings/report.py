@@ -74,7 +74,7 @@ class Report(NamedTuple):
             more_fields = int(rejected.get("more_fields", 0))
             reason = Reason(str(rejected["error"]), tuple(fields[:MAX_FIELDS]), more_fields)
             return cls(used, (_version(rejected), reason))
-        except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
+        except ValueError, TypeError, KeyError, OverflowError, RecursionError:
             return None
 
 

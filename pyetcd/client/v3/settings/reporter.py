@@ -55,7 +55,7 @@ class Reporter:
             while True:
                 try:
                     await self._hold(await create(self._gateway, TTL_SECONDS))
-                except (LeaseLost, LeaseNotFound):
+                except LeaseLost, LeaseNotFound:
                     await asyncio.sleep(_PAUSE_SECONDS)
                 except ClientError as error:
                     await self._back_off(error)

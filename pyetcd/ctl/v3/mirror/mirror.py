@@ -154,7 +154,7 @@ class Mirror:
                 if self._once:
                     return
                 await self._follow(progress)
-            except (RevisionCompacted, Compacted):
+            except RevisionCompacted, Compacted:
                 click.echo("the source has compacted the next revision: comparing all keys")
                 self._starts_over = True
             except _Overtaken:

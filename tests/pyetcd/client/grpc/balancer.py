@@ -46,7 +46,7 @@ class Balancer:
             async with asyncio.TaskGroup() as group:
                 group.create_task(copy(requests, member))
                 group.create_task(copy(answers, client))
-        except* (OSError, asyncio.CancelledError):
+        except* OSError, asyncio.CancelledError:
             pass
         finally:
             self._tasks.discard(task)

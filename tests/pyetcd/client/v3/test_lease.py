@@ -102,7 +102,7 @@ async def test_lease_is_never_held_for_longer_than_the_server_keeps_it(monkeypat
         try:
             async with asyncio.timeout(3 * TTL):
                 lease = await (adopt(gateway, 7) if is_adopted else create(gateway, TTL))
-        except (LeaseLost, Unavailable, TimeoutError):
+        except LeaseLost, Unavailable, TimeoutError:
             assert faults[0] != "none"
             continue
         assert lease.is_held, faults

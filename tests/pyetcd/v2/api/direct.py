@@ -12,7 +12,8 @@ from pyetcd.server.apply import Applier
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.commands import Command, encode
 from pyetcd.server.requests.proposals import ReadDone
-from pyetcd.server.requests.waiters import Client, Done
+from pyetcd.server.requests.waiters import Client as Waiter
+from pyetcd.server.requests.waiters import Done
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.keys import PREFIX, Keys
 from pyetcd.v2.state import V2State
@@ -79,7 +80,7 @@ class DirectServer:
         self.applier.apply([entry])
 
     def read_index(
-        self, done: ReadDone, client: Client | None = None, request: object = None
+        self, done: ReadDone, client: Waiter | None = None, request: object = None
     ) -> None:
         self.readers.append(done)
 

@@ -137,7 +137,7 @@ def test_variable_that_means_what_it_says_causes_no_warning(text, value):
         pytest.param("a.toml", "a." * 500 + "a = 1", "line 1: a name has more", id="dots"),
         pytest.param("a.toml", "a = {" + "'a' . " * 500, "a name has more", id="inline dots"),
         pytest.param("a.toml", "a = " + "[" * 5000, "nested", id="brackets"),
-        ("a.toml", "a = {b = 1,,}", r"; expected TOML 1\.[01]$"),
+        ("a.toml", "a = {b = 1,,}", r"; expected TOML 1\.1$"),
         ("a.json", '"a": 1,\n"b": 2\n}', "^line 1: invalid JSON"),
         ("a.json", '// note\n{"a": 1}', "^line 1: invalid JSON.*line 1 is a comment"),
         ("a.yaml", '{"a": 1,\n"b": [2\n}', "invalid YAML"),

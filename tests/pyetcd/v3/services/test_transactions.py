@@ -125,7 +125,9 @@ def changed_keys(operations: list[rpc.RequestOp]) -> tuple[set[bytes], set[bytes
     order = [rpc.DeleteRangeRequest, rpc.TxnRequest, rpc.PutRequest]
     for part in sorted(map(request_in, operations), key=lambda part: order.index(type(part))):
         if isinstance(part, rpc.TxnRequest):
-            new, gone = map(set.union, changed_keys(part.success), changed_keys(part.failure))
+            new, gone = map(
+                set.union, changed_keys(part.success), changed_keys(part.failure), strict=True
+            )
         elif isinstance(part, rpc.PutRequest):
             new, gone = {part.key}, set()
         else:

@@ -23,7 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NoReturn, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, NoReturn, Protocol
 
 from pyetcd.base.certificates.contexts import TlsError
 from pyetcd.base.system import garbage, logs, process_log
@@ -66,7 +66,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_Config = TypeVar("_Config")
 
 # How long the disk thread waits for the GIL before it preempts the event loop. Every system call in
 # the loop restarts the wait, so the interval must be shorter than the work between two system
@@ -172,7 +171,7 @@ def main() -> None:
     sys.exit(_run_loop(run(partial(start, config))))
 
 
-def _read_flags(parse_all: Callable[[], _Config]) -> _Config:
+def _read_flags[Parsed](parse_all: Callable[[], Parsed]) -> Parsed:
     """Return the parsed configuration, or print the help or an error and exit."""
     try:
         return parse_all()

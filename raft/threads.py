@@ -10,10 +10,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
-from typing import Any, TypeVar, TypeVarTuple
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
+from typing import Any
 
 
 class WorkerThread(Executor):
@@ -25,7 +22,7 @@ class WorkerThread(Executor):
         self._thread = threading.Thread(target=self._work, name=name, daemon=True)
         self._is_started = False
 
-    def run(self, job: Callable[[*Ts], T], *arguments: *Ts) -> asyncio.Future[T]:
+    def run[T, *Ts](self, job: Callable[[*Ts], T], *arguments: *Ts) -> asyncio.Future[T]:
         """Queue a job, and return its future result. In virtual time, the event loop runs it."""
         return asyncio.get_running_loop().run_in_executor(self, job, *arguments)
 
@@ -36,7 +33,7 @@ class WorkerThread(Executor):
             self._is_started = True
         self._jobs.put(job)
 
-    def submit(self, job: Callable[..., T], /, *arguments: Any, **options: Any) -> Future[T]:
+    def submit[T](self, job: Callable[..., T], /, *arguments: Any, **options: Any) -> Future[T]:
         result: Future[T] = Future()
         self.post(partial(_complete, result, partial(job, *arguments, **options)))
         return result
@@ -53,7 +50,7 @@ class WorkerThread(Executor):
             del job  # An idle thread must not keep the job's data in memory.
 
 
-def _complete(result: Future[T], job: Callable[[], T]) -> None:
+def _complete[T](result: Future[T], job: Callable[[], T]) -> None:
     if result.set_running_or_notify_cancel():
         try:
             result.set_result(job())

@@ -5,7 +5,7 @@ import gc
 from collections.abc import Callable
 from functools import partial
 from threading import Event
-from typing import Final, TypeVar
+from typing import Final
 
 from pyetcd.backup.archive.branches import Branches
 from pyetcd.backup.archive.catalog import Catalog
@@ -23,8 +23,6 @@ from pyetcd.config.backups import BackupConfig
 from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.branches.revision_floor import Revisions
 from pyetcd.server.startup.identity import BootstrapError, Identity
-
-T = TypeVar("T")
 
 # How long a new branch waits for the backups, which may have been lost with the cluster
 _CONSULT_SECONDS: Final = 10.0
@@ -59,7 +57,7 @@ class AutoRestore:
             lambda branches: branches.highest_revisions(cluster_id, raft_index, revision)
         )
 
-    async def _consult(self, question: Callable[[Branches], T]) -> T:
+    async def _consult[T](self, question: Callable[[Branches], T]) -> T:
         def job() -> T:
             location = open_location(self._location)
             return question(Branches(location, Catalog(location).read()))

@@ -3,17 +3,15 @@
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import raft
-
-T = TypeVar("T")
 
 _MAX_ATTEMPTS: Final = 20
 _PAUSE_SECONDS: Final = 0.05
 
 
-def despite_deletions(read: Callable[[], T]) -> T:
+def despite_deletions[T](read: Callable[[], T]) -> T:
     """Call `read`, and start again if a file disappears between being listed and being opened.
 
     A file that is already open stays readable after the member has deleted it.

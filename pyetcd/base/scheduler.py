@@ -20,11 +20,9 @@ requests run in the same event-loop iteration.
 from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from functools import partial
-from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Protocol, TypeAlias
 
 from pyetcd.base.step_size import StepSize
-
-T = TypeVar("T")
 
 # Schedules a function to be called after a delay in seconds
 CallLater: TypeAlias = Callable[[float, Callable[[], object]], object]
@@ -96,7 +94,7 @@ class Retry:
 Work: TypeAlias = Iterator[PacedClient | Retry | None]
 
 # Long work that yields about once a millisecond and returns a result. `finish` runs it in one go.
-Steps: TypeAlias = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 
 
 class Scheduler:
@@ -139,7 +137,7 @@ class Scheduler:
         # Whether a task step must run before more calls, so that calls cannot starve tasks
         self._is_step_due = False
 
-    def call(self, function: Callable[[T], object], argument: T, client: Client | None) -> None:
+    def call[T](self, function: Callable[[T], object], argument: T, client: Client | None) -> None:
         """Call a function now, or in a later time slice if the current one is used up.
 
         Use this for short work that can arrive in bursts. Calls take priority over long work.
@@ -193,7 +191,7 @@ class Scheduler:
             if self._calls or self._tasks or self._seconds >= SLICE_SECONDS:
                 self._schedule()
 
-    def _do(self, function: Callable[[T], object], argument: T, client: Client | None) -> None:
+    def _do[T](self, function: Callable[[T], object], argument: T, client: Client | None) -> None:
         self._is_working = True
         began = self.clock()
         try:
@@ -320,7 +318,7 @@ def _address_of(client: Client | None) -> str:
     return "" if client is None else client.remote_address
 
 
-def _next_of(queues: dict[str, deque[T]]) -> T:
+def _next_of[T](queues: dict[str, deque[T]]) -> T:
     """Pop the next client's first item, and move that client to the back of the queue."""
     address = next(iter(queues))
     items = queues.pop(address)
@@ -330,7 +328,7 @@ def _next_of(queues: dict[str, deque[T]]) -> T:
     return item
 
 
-def in_pieces(
+def in_pieces[T](
     pieces: Iterator[T | None],
     reader: Recipient,
     send: Callable[[T], object],
@@ -352,7 +350,7 @@ def in_pieces(
     done()
 
 
-def finish(steps: Steps[T]) -> T:
+def finish[T](steps: Steps[T]) -> T:
     """Run all steps synchronously and return the result."""
     while True:
         try:

@@ -8,12 +8,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pyetcd.client.errors import ClientError, Refused, Unavailable
 from pyetcd.protocol.v2_errors import EtcdError
-
-T = TypeVar("T")
 
 # The delay between attempts grows with the outage, of which it is about a tenth.
 _FIRST_RETRY_SECONDS: Final = 0.25
@@ -53,7 +51,7 @@ class Cleanup:
             async with asyncio.timeout(_BRIEF_SECONDS):
                 await self.wait()
 
-    async def send(self, request: Callable[[bool], Awaitable[T]]) -> T:
+    async def send[T](self, request: Callable[[bool], Awaitable[T]]) -> T:
         """Call `request(is_retry)` until a member executes or rejects it, and return its result.
 
         If `is_retry` is true, an earlier attempt may already have taken effect.

@@ -7,7 +7,7 @@ import socket
 import sys
 from collections.abc import Callable, Coroutine, Mapping
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from pyetcd.base.system.socket_options import try_options
 from pyetcd.client.dialing import connect_tcp
@@ -22,12 +22,11 @@ if TYPE_CHECKING:
 
     from pyetcd.client.grpc.blocking import BlockingGrpc
 
-T = TypeVar("T")
 
 _RECEIVE_BYTES: Final = 1 << 16
 
 
-def complete(action: Coroutine[object, None, T]) -> T:
+def complete[T](action: Coroutine[object, None, T]) -> T:
     """Run a coroutine that never waits for a future, and return its result."""
     try:
         while action.send(None) is None:

@@ -16,11 +16,9 @@ import threading
 import weakref
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from pyetcd.client.errors import FORKED
-
-T = TypeVar("T")
 
 # A process ID and a generation. The ID alone may be reused, and the generation alone misses a fork
 # by a C program such as uWSGI, which does not run Python's fork handlers.
@@ -58,7 +56,7 @@ class Origin:
             raise RuntimeError(FORKED)
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A value that each process creates on first use. Any thread can use it.
 
     A child keeps its parent's value without touching it, because finalizers would try to close it.

@@ -8,7 +8,7 @@ exactly whether a request was sent, which determines whether a write can safely 
 import socket
 from collections.abc import Callable, Mapping
 from enum import Enum, auto
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from pyetcd.base.system import real_time as time
 from pyetcd.client.reasons import is_tls_error
@@ -60,9 +60,6 @@ class ByteStream(Protocol):
         """Make a pending `receive` return, even if it is blocking another thread."""
 
 
-S = TypeVar("S", bound=ByteStream)
-
-
 class _Part(Enum):
     """What comes next in a response body."""
 
@@ -74,7 +71,7 @@ class _Part(Enum):
     TRAILER = auto()
 
 
-class Connection(Generic[S]):
+class Connection[S: ByteStream]:
     """Sends requests to one server, one at a time."""
 
     def __init__(self, stream: S, host: str, max_bytes: int = 0) -> None:

@@ -3,21 +3,20 @@
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterator
 from types import coroutine
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from pyetcd.client.errors import NotEtcd
 
 if TYPE_CHECKING:
     from pyetcd.protocol.messages import Message
 
-M = TypeVar("M", bound="Message")
 
 # A larger message is decoded in steps of this size, between which other tasks run.
 _STEP_BYTES: Final = 64 << 10
 _STEP_ITEMS: Final = 500
 
 
-class Messages(ABC, Generic[M]):
+class Messages[M: Message](ABC):
     """A streaming response, such as the events of a watch. The caller must close it."""
 
     endpoint: str
@@ -47,7 +46,7 @@ class Messages(ABC, Generic[M]):
         return self
 
 
-class Duplex(Messages[M]):
+class Duplex[M: Message](Messages[M]):
     """A stream that also takes further requests, which only gRPC in an event loop offers."""
 
     @property
@@ -63,7 +62,7 @@ class Duplex(Messages[M]):
         """End the stream because its member hangs, and start no more calls on its connection."""
 
 
-async def decode(kind: type[M], data: bytes | dict[str, Any]) -> M:
+async def decode[M: Message](kind: type[M], data: bytes | dict[str, Any]) -> M:
     """Decode protobuf or parsed JSON. Raises NotEtcd if it is invalid."""
     try:
         if isinstance(data, bytes) and len(data) <= _STEP_BYTES:
@@ -82,7 +81,7 @@ async def decode(kind: type[M], data: bytes | dict[str, Any]) -> M:
     return message
 
 
-def _binary_parts(kind: type[M], data: bytes) -> Iterator[M]:
+def _binary_parts[M: Message](kind: type[M], data: bytes) -> Iterator[M]:
     """Any run of a message's fields is a message too."""
     from pyetcd.protocol.messages.wire import read_field
 
@@ -93,7 +92,7 @@ def _binary_parts(kind: type[M], data: bytes) -> Iterator[M]:
         yield cast(M, kind.decode(data[start:end]))
 
 
-def _json_parts(kind: type[M], fields: dict[str, Any]) -> Iterator[M]:
+def _json_parts[M: Message](kind: type[M], fields: dict[str, Any]) -> Iterator[M]:
     lists = {name: items for name, items in fields.items() if isinstance(items, list)}
     yield kind.from_json(fields | {name: lists[name][:_STEP_ITEMS] for name in lists})
     for name, items in lists.items():

@@ -5,11 +5,9 @@ import logging
 import secrets
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from pyetcd.client.errors import Unavailable
-
-T = TypeVar("T")
 
 # Programs know this warning by the name of the module whose requests it concerns.
 log = logging.getLogger("pyetcd.client.v3.gateway")
@@ -31,7 +29,7 @@ class Outage:
         # How many tasks have failed and are still trying
         self._failing = 0
 
-    async def until_answered(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def until_answered[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Call `attempt` until it no longer raises Unavailable, and return its result."""
         has_failed = False
         try:

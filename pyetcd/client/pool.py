@@ -5,11 +5,11 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Generic
+from typing import Any, Final
 
 from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import Attempt, Closed, Symptom
-from pyetcd.client.http import BadAnswer, Connection, S, etcd_index
+from pyetcd.client.http import BadAnswer, ByteStream, Connection, etcd_index
 from pyetcd.client.lines import Lines
 from pyetcd.client.reasons import (
     is_tls_error,
@@ -55,7 +55,7 @@ class ProgressLimit:
         return seconds
 
 
-class Pool(ABC, Generic[S]):
+class Pool[S: ByteStream](ABC):
     """An abstract `Transport` that pools connections. Subclasses only need to implement `open`."""
 
     def __init__(self, connect_seconds: float, answer_seconds: float) -> None:
@@ -255,7 +255,7 @@ class Pool(ABC, Generic[S]):
         return self.failure(endpoint, error, True, False)
 
 
-async def _event(connection: Connection[S]) -> bytes:
+async def _event[S: ByteStream](connection: Connection[S]) -> bytes:
     """Return the body of a long poll, or b"" if its connection breaks."""
     connection.stream.keep_alive()
     try:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias, TypeVar, assert_never
+from typing import Final, NamedTuple, TypeAlias, assert_never
 
 from pyetcd.base.parsers.go_duration import to_seconds
 from pyetcd.base.parsers.redaction import redacted_value
@@ -55,7 +55,6 @@ from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 # A flag's parsed value: a str for TEXT, CHOICE and ADDRESS, an int for NUMBER and LIMIT, a bool for
 # SWITCH, a tuple for URLS, and seconds for DURATION
 Value: TypeAlias = str | int | float | bool | Urls
-T = TypeVar("T")
 
 # The exit status for a command-line syntax error, matching Go's flag package
 SYNTAX_STATUS: Final = 2
@@ -171,7 +170,7 @@ class Settings:
     def urls(self, name: str) -> Urls:
         return self._get(name, tuple)
 
-    def _get(self, name: str, kind: type[T]) -> T:
+    def _get[T](self, name: str, kind: type[T]) -> T:
         value = self.values[name]
         assert isinstance(value, kind), f"--{name} is {value!r}, not of type {kind.__name__}"
         return value

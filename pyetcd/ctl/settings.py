@@ -6,14 +6,12 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial, wraps
-from typing import Concatenate, Final, ParamSpec
+from typing import Concatenate, Final
 
 import click
 
 from pyetcd.client.errors import BadSetting
 from pyetcd.client.settings import ConnectionSettings, Warn
-
-_Arguments = ParamSpec("_Arguments")
 
 # The output formats of the v3 commands
 FORMATS: Final = ("simple", "json", "fields", "table", "protobuf")
@@ -82,13 +80,13 @@ def with_client_folder(settings: Settings, warn: Warn) -> Settings:
         raise Failed(Exit.BAD_ARGUMENTS, f"Error: {error}\n") from None
 
 
-def pass_settings(
-    command: Callable[Concatenate[Settings, _Arguments], None],
-) -> Callable[_Arguments, None]:
+def pass_settings[**Arguments](
+    command: Callable[Concatenate[Settings, Arguments], None],
+) -> Callable[Arguments, None]:
     """Pass the global flags to a command as its first argument."""
 
     @wraps(command)
-    def with_settings(*args: _Arguments.args, **flags: _Arguments.kwargs) -> None:
+    def with_settings(*args: Arguments.args, **flags: Arguments.kwargs) -> None:
         given = click.get_current_context().obj
         command(with_client_folder(given, partial(click.echo, err=True)), *args, **flags)
 

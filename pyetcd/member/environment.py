@@ -2,7 +2,7 @@
 
 import random
 from collections.abc import Callable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import raft
 from pyetcd.base.system import real_time as time
@@ -13,10 +13,8 @@ from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.transport.call import Methods
 from raft.transport import Network
 
-T = TypeVar("T")
 
-
-def _unchanged(wrapped: T) -> T:
+def _unchanged[T](wrapped: T) -> T:
     return wrapped
 
 

@@ -2,15 +2,13 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 # The pause between the end of one round and the start of the next
 PAUSE_SECONDS: Final = 0.25
 
-T = TypeVar("T")
 
-
-class SharedRounds(Generic[T]):
+class SharedRounds[T]:
     """Runs `fetch` in rounds, one at a time, for as long as callers are waiting."""
 
     def __init__(self, fetch: Callable[[], Awaitable[T]]) -> None:

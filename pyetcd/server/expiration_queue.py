@@ -7,15 +7,12 @@ is rebuilt when more than half of it is stale, so renewals cannot grow it withou
 
 from collections.abc import Iterable, Iterator
 from heapq import heapify, heappop, heappush
-from typing import Generic, TypeVar
-
-T = TypeVar("T", str, int)
 
 # The number of stale heap entries that are always tolerated, however small the queue is
 _SMALLEST_REBUILD = 1000
 
 
-class ExpirationQueue(Generic[T]):
+class ExpirationQueue[T: (str, int)]:
     """Items ordered by their expiration times.
 
     Invariants:

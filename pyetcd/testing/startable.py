@@ -4,11 +4,9 @@ import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import copy_context
-from typing import Self, TypeVar
+from typing import Self
 
 from pyetcd.base.system.side_thread import SideThread
-
-T = TypeVar("T")
 
 
 class Startable:
@@ -60,7 +58,7 @@ class Startable:
         await _call(self.close)
 
 
-async def _call(function: Callable[[], T]) -> T:
+async def _call[T](function: Callable[[], T]) -> T:
     """Call a function in a thread under asyncio, and directly under other frameworks like trio.
 
     The function runs even if the caller is cancelled.
@@ -74,7 +72,7 @@ async def _call(function: Callable[[], T]) -> T:
     return function()
 
 
-def _start(function: Callable[[], T]) -> asyncio.Future[T]:
+def _start[T](function: Callable[[], T]) -> asyncio.Future[T]:
     """Start a function, if possible in the loop's pool, for which `asyncio.run` waits."""
     loop, context = asyncio.get_running_loop(), copy_context()
     try:

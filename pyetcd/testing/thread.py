@@ -9,15 +9,13 @@ import asyncio
 import sys
 import threading
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pyetcd.client.event_loop import new_event_loop
 
 # The timeout for calls into the thread. No call should take this long, even on a busy machine.
 PATIENCE_SECONDS: Final = 30.0
 _YIELD_SECONDS: Final = 0.005
-
-T = TypeVar("T")
 
 
 def sleep(seconds: float) -> None:
@@ -75,7 +73,7 @@ class LoopThread:
         """Whether gevent was activated after startup, which breaks this loop's thread pools."""
         return _has_gevent() and not self._had_gevent
 
-    def call(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the thread, and return its result."""
         return self._submit(coroutine)()
 
@@ -111,7 +109,7 @@ class LoopThread:
         if resumed is not None:
             resumed.send()
 
-    def _submit(self, coroutine: Coroutine[Any, Any, T]) -> Callable[[], T]:
+    def _submit[T](self, coroutine: Coroutine[Any, Any, T]) -> Callable[[], T]:
         """Start a coroutine in the thread, and return a function that waits for its result."""
         done = _Signal()
         tasks: list[asyncio.Task[T]] = []

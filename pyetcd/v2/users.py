@@ -10,7 +10,7 @@ and listings omit names that begin with "_".
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from pyetcd.server.memory.sizes import text_size
 from pyetcd.server.tables import Table, pack_in_steps
@@ -77,9 +77,6 @@ class Role(NamedTuple):
         if self.revoke is not None:
             fields["revoke"] = _permissions_document(self.revoke)
         return fields
-
-
-S = TypeVar("S", User, Role)
 
 
 class Written(NamedTuple):
@@ -269,7 +266,7 @@ class V2Auth:
         self.enabled = False
         self._write_key()
 
-    def _store(self, subjects: dict[str, S], subject: S) -> None:
+    def _store[S: (User, Role)](self, subjects: dict[str, S], subject: S) -> None:
         self.size += size_of(subject) - size_of(subjects.get(subject.name))
         subjects[subject.name] = subject
         self._write_key()

@@ -9,7 +9,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, fields, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raft.consensus.config import CoreConfig
 from raft.consensus.core import Core
@@ -61,13 +61,14 @@ class Command:
 
 
 COMMANDS: Final[dict[str, Command]] = {}
-_Method = TypeVar("_Method", bound=Callable[..., list[str] | None])
 
 
-def _command(usage: str, text: str) -> Callable[[_Method], _Method]:
+def _command[Method: Callable[..., list[str] | None]](
+    usage: str, text: str
+) -> Callable[[Method], Method]:
     """Register a `LabCluster` method as a command whose arguments are the words after its name."""
 
-    def add(method: _Method) -> _Method:
+    def add(method: Method) -> Method:
         COMMANDS[usage.split()[0]] = Command(usage, text, method)
         return method
 

@@ -7,14 +7,11 @@ import math
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from types import GenericAlias
 from typing import (
-    TYPE_CHECKING,
     Any,
     Concatenate,
     Final,
     Generic,
-    ParamSpec,
     Protocol,
     TypeAlias,
     TypeVar,
@@ -37,9 +34,7 @@ _REPEAT_SECONDS: Final = 40
 _SHORTEST_SECONDS: Final = 0.5
 _RETRY_PAUSE_SECONDS: Final = 0.1
 
-P = ParamSpec("P")
-T = TypeVar("T")
-Call: TypeAlias = Coroutine[Any, Any, T]
+type Call[T] = Coroutine[Any, Any, T]
 # Cleans up after a blocking call whose caller was interrupted, and so may have missed its result.
 # It runs in the server's thread, at any stage of the call.
 Abandon: TypeAlias = Callable[[], object]
@@ -49,19 +44,10 @@ _detached: Final[set[asyncio.Task[None]]] = set()
 # The calls that compete for each object, by server, kind and name
 _contenders: Final[Counter[tuple[object, str, str]]] = Counter()
 
-if TYPE_CHECKING:
-    # Use `typing_extensions` because `typing.TypeVar` supports defaults only from Python 3.13. The
-    # package need not be installed, since type checkers always provide it.
-    import typing_extensions
-
-    # V is the value type. S_co is the server type, which determines whether calls need `await`.
-    V = typing_extensions.TypeVar("V", default=Any)
-    S_co = typing_extensions.TypeVar(
-        "S_co", bound=Server[Any] | BlockingServer[Any], default=Server[Any], covariant=True
-    )
-else:
-    V = TypeVar("V")
-    S_co = TypeVar("S_co", covariant=True)
+# All objects share these, so that their defaults are stated once. V is the value type. S_co is the
+# server type, which determines whether calls need `await`.
+V = TypeVar("V", default=Any)
+S_co = TypeVar("S_co", bound=Server[Any] | BlockingServer[Any], default=Server[Any], covariant=True)
 
 
 class Handle(Generic[S_co]):
@@ -74,10 +60,6 @@ class Handle(Generic[S_co]):
     """
 
     _kind = ""
-
-    if not TYPE_CHECKING:
-        # Let callers omit the server type, which `Generic` would otherwise require.
-        __class_getitem__ = classmethod(GenericAlias)
 
     def __init__(self, server: S_co, name: str) -> None:
         """Create a handle to the object called `name`. Handles with the same name share state.
@@ -123,7 +105,7 @@ class Handle(Generic[S_co]):
             if self._server._run is not None:
                 self._server._run.conditions.on_change()
 
-    async def _read(self, read: Callable[[Any], T], default: Any, timeout: float | None) -> T:
+    async def _read[T](self, read: Callable[[Any], T], default: Any, timeout: float | None) -> T:
         await self._server.read_barrier(timeout=None if timeout is None else _limit(timeout))
         return read(self._peek(default))
 
@@ -168,7 +150,7 @@ class Handle(Generic[S_co]):
             await asyncio.sleep(_RETRY_PAUSE_SECONDS)
 
 
-class Operation(Protocol[P, T]):  # type: ignore[misc]  # T appears only in what __get__ returns.
+class Operation[**P, T](Protocol):
     """A method that returns an awaitable on a `Server`, and blocks on a `BlockingServer`."""
 
     @overload
@@ -180,7 +162,7 @@ class Operation(Protocol[P, T]):  # type: ignore[misc]  # T appears only in what
     def __get__(self, instance: None, owner: Any) -> Callable[..., Any]: ...
 
 
-def operation(
+def operation[**P, T](
     method: Callable[Concatenate[Any, P], Call[T] | tuple[Call[T], Abandon]],
 ) -> Operation[P, T]:
     """Decorate a method so that it validates its timeout, and blocks on a `BlockingServer`."""

@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 from raft.codec import pack, unpack
 from raft.errors import CaptureCancelled, CaptureFailed, InvalidRequest, RaftError
@@ -28,8 +28,6 @@ MAX_COMMAND_BYTES: Final = 256 * 1024 * 1024
 # empty or too large for the snapshot file is stored as a marker followed by its pieces.
 _PARTS: Final = b"raft.Server:part"
 _SECOND: Final = 1_000_000_000
-
-R_co = TypeVar("R_co", covariant=True)
 
 
 class _Place(NamedTuple):
@@ -52,7 +50,7 @@ class Context(_Place):
     version = 1
 
 
-class Application(Protocol[R_co]):
+class Application[R](Protocol):
     """Your state machine, which must be deterministic, and must start empty.
 
     A server calls its methods on one thread, one at a time, and keeps at most one result of
@@ -70,7 +68,7 @@ class Application(Protocol[R_co]):
     can look the same. The `digest` argument of `Server` replaces these heuristics.
     """
 
-    def apply(self, command: bytes) -> R_co:
+    def apply(self, command: bytes) -> R:
         """Execute a command, and return the result for `Server.propose`.
 
         An exception reaches the caller of `propose` as `CommandFailed`, and partial changes are not
@@ -89,10 +87,10 @@ class Application(Protocol[R_co]):
         """Replace the whole state with chunks from `capture`."""
 
 
-class ApplicationWithContext(Protocol[R_co]):
+class ApplicationWithContext[R](Protocol):
     """An `Application` whose `apply` also receives a `Context`."""
 
-    def apply(self, command: bytes, context: Context, /) -> R_co:
+    def apply(self, command: bytes, context: Context, /) -> R:
         """Execute a command, and return the result for `Server.propose`."""
 
     def capture(self) -> Iterable[bytes]:
@@ -120,7 +118,7 @@ class Frozen:
         return iter(self._chunks)
 
 
-class Runner(Generic[R_co]):
+class Runner[R]:
     """Calls an application's methods on behalf of a server.
 
     Invariants:
@@ -130,7 +128,7 @@ class Runner(Generic[R_co]):
          after `end`.
     """
 
-    def __init__(self, application: Application[R_co] | ApplicationWithContext[R_co]) -> None:
+    def __init__(self, application: Application[R] | ApplicationWithContext[R]) -> None:
         """Wrap `application`. Raises InvalidRequest if a method is missing or is `async`."""
         # Typed as `Any`, because the signature of `apply` is only known at run time.
         self.application: Any = application
@@ -215,11 +213,11 @@ class Runner(Generic[R_co]):
                 raise InvalidRequest(text) from error
         return command
 
-    def apply(self, entry: Entry, command: bytes, version: int = 1) -> R_co:
+    def apply(self, entry: Entry, command: bytes, version: int = 1) -> R:
         if self._wants_context:
             context = Context(entry.index, entry.time / _SECOND)
             context.version = max(version, 1)
-            result: R_co = self.application.apply(command, context)
+            result: R = self.application.apply(command, context)
         else:
             result = self.application.apply(command)
         return result

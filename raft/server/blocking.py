@@ -6,18 +6,15 @@ import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 from raft.errors import InvalidRequest, Stopped
 from raft.server.leader_task import LeaderThread
 from raft.server.pending_call import PendingCall
 from raft.server.server import Server, check_ordinary
 
-R = TypeVar("R")
-T = TypeVar("T")
 
-
-class BlockingServer(Generic[R]):
+class BlockingServer[R]:
     """A thread-safe, blocking interface to a `Server`, which it runs in a background thread.
 
     Use it as a context manager to start and stop the server. Methods raise InvalidRequest if the
@@ -94,7 +91,7 @@ class BlockingServer(Generic[R]):
             await self._ending.wait()
         await self.server.stop()
 
-    def run(self, call: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, call: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine, such as `server.add_server(4, url)`, in the server's thread.
 
         An exception in the calling thread, such as KeyboardInterrupt, cancels the coroutine.
@@ -148,7 +145,7 @@ class BlockingServer(Generic[R]):
         """Replicate `command` and return its result. See `Server.propose`."""
         return self.run(self.server.propose(command, timeout=timeout))
 
-    def read(self, function: Callable[[], T], *, timeout: float | None = None) -> T:
+    def read[T](self, function: Callable[[], T], *, timeout: float | None = None) -> T:
         """Perform a linearizable read: call `function` between two commands, and return its result.
 
         The function must return an immutable value or a copy; otherwise, later commands could
@@ -161,7 +158,9 @@ class BlockingServer(Generic[R]):
 
         return self.run(read())
 
-    def wait_until(self, condition: Callable[[], T | None], *, timeout: float | None = None) -> T:
+    def wait_until[T](
+        self, condition: Callable[[], T | None], *, timeout: float | None = None
+    ) -> T:
         """Wait until `condition` returns a true value, and return it. See `Server.wait_until`.
 
         As with `read`, the function runs in the server's thread, and should return a copy.

@@ -3,15 +3,13 @@
 import asyncio
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 # Lets calls that need to wait fail clearly inside a condition, which cannot wait
 is_evaluating: Final = ContextVar("is_evaluating", default=False)
 
 
-def evaluate(condition: Callable[[], T]) -> T:
+def evaluate[T](condition: Callable[[], T]) -> T:
     token = is_evaluating.set(True)
     try:
         return condition()

@@ -8,14 +8,12 @@ forever, so the two threads share only a plain lock.
 import asyncio
 import threading
 from collections.abc import Coroutine
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raft.errors import Stopped
 
-T = TypeVar("T")
 
-
-class PendingCall(Generic[T]):
+class PendingCall[T]:
     """One call. `start` and `cancel` run on the event loop, and `result` in the waiting thread."""
 
     def __init__(self, coroutine: Coroutine[Any, Any, T]) -> None:

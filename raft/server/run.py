@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from inspect import iscoroutine
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raft.consensus.config import CoreConfig
 from raft.errors import (
@@ -52,8 +52,6 @@ from raft.threads import WorkerThread
 from raft.transport import MemberRemoved, Transport, Tuning
 from raft.transport.handshake import Hello
 from raft.types import NORMAL
-
-T = TypeVar("T")
 
 _ELECTION_TICKS: Final = 10
 # The first version of the peer protocol in which servers announce their command versions.
@@ -170,7 +168,7 @@ class Run:
             raise Stopped("the server has stopped") from self.closed.exception()
         self.check_loop()
 
-    async def wait_until(self, condition: Callable[[], T]) -> T:
+    async def wait_until[T](self, condition: Callable[[], T]) -> T:
         """Return the first true result of `condition`. Raises Stopped if the run stops first."""
         while True:
             self.check()

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from inspect import iscoroutinefunction, isroutine, unwrap
 from pathlib import Path
-from typing import Any, Final, Generic, Self, TypeVar, cast
+from typing import Any, Final, Self, cast
 
 from raft.errors import InvalidRequest, OutcomeUnknown, Stopped, TimedOut
 from raft.moved import logger_name
@@ -39,13 +39,11 @@ _SHORTEST_SECONDS: Final = 0.001
 _OLD_FILES: Final = 2
 _LAST_VERSION: Final = 2**32
 
-R = TypeVar("R")
-T = TypeVar("T")
 
 log = logging.getLogger(logger_name(__name__))
 
 
-class Server(Generic[R]):
+class Server[R]:
     """One server of a replicated state machine.
 
     Use it as an async context manager, which starts and stops it. It is bound to one event loop and
@@ -326,7 +324,7 @@ class Server(Generic[R]):
             run.barriers.discard(confirmed)
         run.check()
 
-    async def wait_until(
+    async def wait_until[T](
         self, condition: Callable[[], T | None], *, timeout: float | None = None
     ) -> T:
         """Wait until `condition` returns a true value, and return that value.

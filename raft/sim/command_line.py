@@ -7,19 +7,18 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Generic, TypeVar
 
 from raft.sim.series import parse_seed, run_series, seeds_from
 from raft.sim.simulation import Outcome, Verdict
 from raft.sim.world import Say
 
-# The type of a run's options. Their string form must be enough to reproduce the run.
-W = TypeVar("W")
-
 
 @dataclass(frozen=True, slots=True)
-class Program(Generic[W]):
-    """Describes a simulator to the command-line interface: how to run it and what to call it."""
+class Program[W]:
+    """Describes a simulator to the command-line interface: how to run it and what to call it.
+
+    W is the type of a run's options. Their string form must be enough to reproduce the run.
+    """
 
     name: str
     description: str
@@ -37,7 +36,7 @@ class Program(Generic[W]):
         return f"{self.replay}{seed}"
 
 
-def run(program: Program[W]) -> int:
+def run[W](program: Program[W]) -> int:
     """Run the command line and return the exit code."""
     arguments = _parse(program)
     for name in program.loggers:
@@ -58,7 +57,7 @@ class _Arguments(argparse.Namespace):
     kind: str
 
 
-def _parse(program: Program[W]) -> _Arguments:
+def _parse[W](program: Program[W]) -> _Arguments:
     parser = argparse.ArgumentParser(prog=program.name, description=program.description)
     parser.add_argument(
         "seed", nargs="?", type=parse_seed, help="replay this seed and show each event"
@@ -82,20 +81,20 @@ def _parse(program: Program[W]) -> _Arguments:
     return parser.parse_args(namespace=_Arguments())
 
 
-def _simulate(program: Program[W], say: Say | None, seed: int) -> Outcome:
+def _simulate[W](program: Program[W], say: Say | None, seed: int) -> Outcome:
     world = program.draw(seed)
     print(f"seed {seed}: {world}", flush=True)
     return program.simulate(world, say)
 
 
-def _replay(program: Program[W], seed: int, *, verbose: bool) -> int:
+def _replay[W](program: Program[W], seed: int, *, verbose: bool) -> int:
     outcome = _simulate(program, print if verbose else None, seed)
     _report(program, seed, outcome)
     _show_counts(outcome.counts)
     return outcome.verdict
 
 
-def _run_many(program: Program[W], seeds: Iterable[int], seconds: float) -> int:
+def _run_many[W](program: Program[W], seeds: Iterable[int], seconds: float) -> int:
     cpu_began = time.process_time()
     simulated, steps, passed = 0.0, 0, 0
     counts: Counter[str] = Counter()
@@ -117,7 +116,7 @@ def _run_many(program: Program[W], seeds: Iterable[int], seconds: float) -> int:
     return 0
 
 
-def _report(program: Program[W], seed: int, outcome: Outcome) -> None:
+def _report[W](program: Program[W], seed: int, outcome: Outcome) -> None:
     print(f"seed {seed}: {outcome.verdict.name} {outcome.problem}".rstrip())
     print(f"after {outcome.simulated_seconds:.3f} s, trace {outcome.trace_hash}")
     if outcome.verdict is not Verdict.PASSED:

@@ -10,11 +10,9 @@ memoizes each set of completed operations and the resulting value to avoid revis
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from raft.sim.errors import Unsafe
-
-K = TypeVar("K")
 
 READ: Final = 0
 PUT: Final = 1
@@ -89,7 +87,7 @@ def is_linearizable(history: list[Operation], initial: int = 0, budget: int = 50
     return False
 
 
-def require_linearizable(
+def require_linearizable[K](
     histories: Mapping[K, list[Operation]], on_undecided: Callable[[], None]
 ) -> None:
     """Raise Unsafe unless every register's history is linearizable.

@@ -3,10 +3,6 @@
 import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import count, islice
-from typing import TypeVar
-
-Run = TypeVar("Run")
-Result = TypeVar("Result")
 
 
 def parse_seed(text: str) -> int:
@@ -19,7 +15,7 @@ def seeds_from(first: int, limit: int) -> Iterator[int]:
     return islice(count(first), limit or None)
 
 
-def run_series(
+def run_series[Run, Result](
     runs: Iterable[Run],
     simulate: Callable[[Run], Result],
     replay: Callable[[Run], str],

@@ -15,9 +15,7 @@ from collections.abc import Callable
 from ctypes import wintypes
 from functools import cache
 from pathlib import Path
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 # How long to wait for another program to close a file
 HELD_SECONDS: Final = 10.0
@@ -101,7 +99,7 @@ def remove(path: Path, temporary_suffix: str) -> None:
     _retry(removed.unlink, _ERROR_SHARING_VIOLATION, _ERROR_ACCESS_DENIED)
 
 
-def _retry(attempt: Callable[[], T], *codes: int) -> T:
+def _retry[T](attempt: Callable[[], T], *codes: int) -> T:
     last_try = time.monotonic() + HELD_SECONDS
     while True:
         try:

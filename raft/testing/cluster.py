@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
 from types import TracebackType
-from typing import Any, Final, Generic, Self, TypeAlias, TypeVar
+from typing import Any, Final, Self
 
 from raft.errors import RaftError, Stopped
 from raft.membership import is_majority
@@ -22,12 +22,10 @@ from raft.testing.virtual_time import VirtualLoop
 
 _LOOK_SECONDS: Final = 0.01
 
-A = TypeVar("A")
-T = TypeVar("T")
-Factory: TypeAlias = Callable[[], A] | Callable[[Path], A]
+type Factory[A] = Callable[[], A] | Callable[[Path], A]
 
 
-class Cluster(Generic[A]):
+class Cluster[A]:
     """An in-memory cluster with fault injection, for tests decorated with `virtual_time`.
 
     Server IDs start at 1. `servers` and `applications` map these IDs to the running servers and
@@ -209,7 +207,7 @@ class Cluster(Generic[A]):
                     return server
             await asyncio.sleep(_LOOK_SECONDS)
 
-    async def call_in_thread(
+    async def call_in_thread[T](
         self, server_id: int, function: Callable[[BlockingServer[Any]], T]
     ) -> T:
         """Call a function that uses a `raft.BlockingServer`, and return its result.

@@ -6,9 +6,7 @@ import random
 import socket
 from collections.abc import Callable, Collection, Mapping
 from ssl import SSLContext
-from typing import Any, Final, TypeVar, cast
-
-P = TypeVar("P", bound=asyncio.Protocol)
+from typing import Any, Final, cast
 
 # The end-of-stream marker, which follows all data.
 _END: Final = b""
@@ -124,7 +122,7 @@ class Host:
         self._network.open(port)
         return cast(asyncio.Server, port)
 
-    async def connect(
+    async def connect[P: asyncio.Protocol](
         self, make_protocol: Callable[[], P], host: str, port: int, *, tls: SSLContext | None
     ) -> P:
         network, own = self._network, self._server_id

@@ -4,12 +4,10 @@ import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from raft.server.blocking import BlockingServer
 from raft.server.server import Server
-
-T = TypeVar("T")
 
 _END: Final = None
 
@@ -29,12 +27,12 @@ class TestedServer(BlockingServer[Any]):
             SimpleQueue()
         )
 
-    def run(self, call: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, call: Coroutine[Any, Any, T]) -> T:
         result: Future[T] = Future()
         self._calls.put((call, result))
         return result.result()
 
-    async def call(self, function: Callable[[BlockingServer[Any]], T]) -> T:
+    async def call[T](self, function: Callable[[BlockingServer[Any]], T]) -> T:
         """Call a function in a thread, and return its result."""
         returned: Future[T] = Future()
 

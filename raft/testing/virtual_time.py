@@ -5,11 +5,7 @@ import functools
 import selectors
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
-from typing import Any, Final, ParamSpec, TypeVar, TypeVarTuple, Unpack
-
-P = ParamSpec("P")
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
+from typing import Any, Final
 
 # How much virtual time may pass before a test is considered stuck and fails. With three servers,
 # reaching this limit takes about 20 seconds of real time.
@@ -35,8 +31,8 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         """Advance the clock through a period in which no timer is due."""
         self._now += seconds
 
-    def run_in_executor(
-        self, executor: Executor | None, func: Callable[[Unpack[Ts]], T], *args: *Ts
+    def run_in_executor[T, *Ts](
+        self, executor: Executor | None, func: Callable[[*Ts], T], *args: *Ts
     ) -> asyncio.Future[T]:
         """Run `func` on the event loop, because a real thread cannot follow virtual time."""
         future: asyncio.Future[T] = self.create_future()
@@ -68,7 +64,7 @@ class _Jump(selectors.SelectSelector):
         return ready
 
 
-def virtual_time(test: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
+def virtual_time[**P, T](test: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
     """Turn a coroutine function into an ordinary test function that runs in virtual time.
 
     Inside the test, `asyncio.sleep(60)` returns immediately, although a minute passes for all

@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from functools import partial
 from itertools import chain, zip_longest
 from ssl import SSLContext
-from typing import Any, Final, TypeAlias, TypeVar, cast
+from typing import Any, Final, cast
 
 from raft.transport.open_tls import report_open
 
@@ -37,9 +37,7 @@ TLS_HANDSHAKE: Final = "TLS handshake"
 PEER_HANDSHAKE: Final = "peer handshake"
 HTTP_REQUEST: Final = "HTTP request"
 
-P = TypeVar("P", bound=asyncio.Protocol)
-T = TypeVar("T")
-Attempt: TypeAlias = Callable[[], Coroutine[None, None, T]]
+type Attempt[T] = Callable[[], Coroutine[None, None, T]]
 
 # The callers of each DNS lookup in progress, by host name, or by address for reverse lookups.
 _lookups: Final[dict[str, set[Future[list[Any]]]]] = {}
@@ -114,7 +112,7 @@ def begin_step(step: str) -> None:
         steps.begin(step)
 
 
-async def open_protocol(
+async def open_protocol[P: asyncio.Protocol](
     make_protocol: Callable[[], P], host: str, port: int, tls: SSLContext | None
 ) -> P:
     """Open a connection, and return its protocol. Raises OSError or ValueError on failure.
@@ -158,7 +156,7 @@ async def open_stream(
     return reader, writer
 
 
-async def race(
+async def race[T](
     attempts: Sequence[Attempt[T]], discard: Callable[[T], object], *, overlap: bool = False
 ) -> T:
     """Start the attempts in order, staggered by a short delay, and return the first result.
@@ -207,7 +205,7 @@ async def race(
         tasks, latest, done = [], {}, set()
 
 
-async def _connect(
+async def _connect[T](
     connect: Callable[[str], Coroutine[None, None, T]], discard: Callable[[T], object], host: str
 ) -> T:
     begin_step(DNS_LOOKUP)

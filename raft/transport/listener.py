@@ -9,7 +9,7 @@ import logging
 import socket
 from collections.abc import Awaitable, Callable, Collection
 from ssl import SSLContext
-from typing import Final, TypeAlias, TypeVar, cast
+from typing import Final, TypeAlias, cast
 
 from raft.transport.addresses import close_ports
 from raft.transport.connection import Connection
@@ -228,10 +228,9 @@ class _FirstBytes(asyncio.Protocol):
         self._listener.silent.pop(self, None)
 
 
-_Stranger = TypeVar("_Stranger", _FirstBytes, Connection)
-
-
-def _add_stranger(strangers: dict[_Stranger, None], new: _Stranger) -> None:
+def _add_stranger[Stranger: (_FirstBytes, Connection)](
+    strangers: dict[Stranger, None], new: Stranger
+) -> None:
     """Track a new connection, closing the oldest one if there are too many."""
     if len(strangers) >= _MAX_STRANGERS:
         oldest = next(iter(strangers))

@@ -7,7 +7,7 @@ import asyncio
 import socket
 from collections.abc import Callable
 from ssl import SSLContext
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from raft.transport.addresses import bind_tcp, bind_unix, is_path
 from raft.transport.dialing import open_protocol
@@ -18,8 +18,6 @@ from raft.transport.polling import create_server
 BACKLOG: Final = 1024
 # The host name expected in the certificate of a server that listens on a Unix socket.
 HOST_OF_SOCKETS: Final = "localhost"
-
-P = TypeVar("P", bound=asyncio.Protocol)
 
 
 class Network(Protocol):
@@ -38,7 +36,7 @@ class Network(Protocol):
     ) -> asyncio.Server:
         """Accept connections on a bound port."""
 
-    async def connect(
+    async def connect[P: asyncio.Protocol](
         self, make_protocol: Callable[[], P], host: str, port: int, *, tls: SSLContext | None
     ) -> P:
         """Open a connection, and return its protocol. Raises OSError or ValueError on failure."""
@@ -73,7 +71,7 @@ class Tcp:
             raise
         return server
 
-    async def connect(
+    async def connect[P: asyncio.Protocol](
         self, make_protocol: Callable[[], P], host: str, port: int, *, tls: SSLContext | None
     ) -> P:
         if not is_path(host):

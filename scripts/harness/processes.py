@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 from urllib.parse import quote, urlencode, urlsplit
 
 _OTHER_COMMAND = shlex.split(os.environ.get("PYETCD_COMMAND", ""))
@@ -42,8 +42,6 @@ LOG_LINES_SHOWN = 15
 
 # The errors of a request to a member that is down, starting or paused.
 NO_ANSWER = (OSError, http.client.HTTPException)
-
-T = TypeVar("T")
 
 
 class Cluster:
@@ -442,7 +440,7 @@ def key_path(key: str, **query: object) -> str:
     return f"{path}?{urlencode(query)}" if query else path
 
 
-def wait_for(
+def wait_for[T](
     predicate: Callable[[], T | None], seconds: float = WAIT_SECONDS, what: str = "a condition"
 ) -> T:
     """Call `predicate` until its result is true, and return it. Fail after `seconds`."""

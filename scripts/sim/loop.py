@@ -10,11 +10,9 @@ from contextlib import contextmanager
 from contextvars import Context
 from functools import partial
 from math import ceil
-from typing import Any, TypeVarTuple
+from typing import Any
 
 from raft.sim import SECOND, Process, World
-
-Ts = TypeVarTuple("Ts")
 
 
 class ProcessLoop(asyncio.AbstractEventLoop):
@@ -27,7 +25,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
     def time(self) -> float:
         return 1.0 + self._world.clock.now / SECOND
 
-    def call_later(
+    def call_later[*Ts](
         self,
         delay: float,
         callback: Callable[[*Ts], object],
@@ -46,7 +44,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
             with running(self):
                 callback(*args)
 
-    def call_soon(
+    def call_soon[*Ts](
         self,
         callback: Callable[[*Ts], object],
         *args: *Ts,
@@ -54,7 +52,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
     ) -> asyncio.Handle:
         return self.call_later(0, callback, *args, context=context)
 
-    def call_at(
+    def call_at[*Ts](
         self,
         when: float,
         callback: Callable[[*Ts], object],

@@ -13,7 +13,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from scripts.harness.balancer import running_balancer
 from scripts.harness.credentials import Credentials
@@ -40,8 +40,6 @@ RECOVERY_SECONDS: Final = 40.0
 REQUEST_SECONDS: Final = 5.0
 # "" if it is not installed.
 LIBFAKETIME: Final = next(map(str, Path("/usr/lib").glob("*/faketime/libfaketime.so.1")), "")
-
-T = TypeVar("T")
 
 
 class Unhealthy(Exception):
@@ -261,7 +259,7 @@ class Cluster:
         for member in self.members:
             await self.until(partial(self.serves, member), f"{member.name} to accept writes")
 
-    async def until(
+    async def until[T](
         self,
         question: Callable[[], Awaitable[T | None]],
         what: str,

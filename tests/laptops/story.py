@@ -10,7 +10,6 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -22,8 +21,6 @@ from pyetcd.playground.layout import NAMES, Ports, data_path, is_in_use, log_pat
 from pyetcd.testing.certificates import certificates
 from pyetcd.testing.network import Port
 from raft.objects import Counter, Objects
-
-T = TypeVar("T")
 
 # Text mode would change the line ends, and stop at the Ctrl-Z.
 VALUE = b"a\nb\r\nc\x1a\xff"
@@ -68,7 +65,7 @@ def run(program: str, *arguments: str, stdin: bytes = b"") -> bytes:
     return subprocess.check_output([installed(program), *arguments], input=stdin)
 
 
-def eventually(attempt: Callable[[], T]) -> T:
+def eventually[T](attempt: Callable[[], T]) -> T:
     """Return the first true result. On a busy machine, any request can run into an election."""
     deadline = time.monotonic() + SECONDS
     while True:
@@ -121,7 +118,7 @@ def playground() -> Iterator[None]:
     eventually(lambda: all(map(has_stopped, NAMES)) and not is_closing(PORTS.ui))
 
 
-def request(port: int, action: Callable[[Client], T]) -> T:
+def request[T](port: int, action: Callable[[Client], T]) -> T:
     with Client(url(port), timeout_seconds=60) as client:
         return eventually(lambda: action(client))
 
@@ -152,7 +149,7 @@ def test_write_survives_a_killed_member_of_the_playground() -> None:
 
 @pytest.mark.usefixtures("long_timeouts")
 def test_write_survives_killing_all_members() -> None:
-    async def run_and_kill(ports: Ports, action: Callable[[Ports], T]) -> T:
+    async def run_and_kill[T](ports: Ports, action: Callable[[Ports], T]) -> T:
         cluster = Cluster(ports)
         try:
             await cluster.launch()
@@ -181,7 +178,7 @@ def test_script_of_the_lab() -> None:
 
 
 def test_embedded_member_with_tls_is_backed_up_and_restored() -> None:
-    async def serve(directory: str, action: Callable[[Client], T], *flags: str) -> T:
+    async def serve[T](directory: str, action: Callable[[Client], T], *flags: str) -> T:
         with closing(Port()) as port, closing(Port()) as peer:
             endpoint = f"https://{port.address}"
             async with embed.Server(

@@ -4,7 +4,6 @@ import asyncio
 import functools
 from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import ParamSpec
 
 import raft
 from pyetcd.config import Config, parse
@@ -13,11 +12,10 @@ from pyetcd.server.commands import Command, encode
 from scripts.harness.processes import free_port
 from tests.support.virtual_time import no_loose_errors
 
-P = ParamSpec("P")
 PATIENCE_SECONDS = 20
 
 
-def in_loop(test: Callable[P, Coroutine[None, None, None]]) -> Callable[P, None]:
+def in_loop[**P](test: Callable[P, Coroutine[None, None, None]]) -> Callable[P, None]:
     """Run a coroutine function in an event loop. An exception in a callback fails the test."""
 
     @functools.wraps(test)

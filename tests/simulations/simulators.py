@@ -8,7 +8,7 @@ from ast import literal_eval
 from collections.abc import Callable
 from functools import cache
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import raft.sim
 import scripts.sim
@@ -18,10 +18,8 @@ from scripts.sim.links.__main__ import replay_command as replay_link_case
 from tests.pyetcd.backup.archive import life
 from tests.simulations.runner import Simulator
 
-World = TypeVar("World")
 
-
-def _built_on_simulation(
+def _built_on_simulation[World](
     module: str,
     draw: Callable[[int], World],
     parse: Callable[[str], World],

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from io import BytesIO
 from types import TracebackType
-from typing import BinaryIO, NamedTuple, Self, TypeVar
+from typing import BinaryIO, NamedTuple, Self
 
 from pyetcd.http import TEXT_PLAIN, Limits, Listener, Request, bind
 from pyetcd.http.flushes import Flushes
@@ -21,8 +21,6 @@ from pyetcd.http.protocol import Connections
 from pyetcd.protocol.framing import frames as f
 from tests.support.event_loops import server_loop
 from tests.support.http import FakeTransport, never
-
-T = TypeVar("T")
 
 # Far longer than anything takes on a busy machine
 WAIT_SECONDS = 20.0
@@ -152,7 +150,7 @@ class ServerThread:
         await asyncio.wrap_future(self._stop)
         await self.listener.close(grace_seconds=5)
 
-    def run(self, function: Callable[[], T]) -> T:
+    def run[T](self, function: Callable[[], T]) -> T:
         """Call a function in the thread of the server."""
         result: Future[T] = Future()
         self._loop.call_soon_threadsafe(lambda: result.set_result(function()))

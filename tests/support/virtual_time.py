@@ -11,15 +11,11 @@ import asyncio
 import functools
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import ParamSpec, TypeVar
 
 from raft.testing import virtual_time
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def virtual(test: Callable[P, Coroutine[None, None, T]]) -> Callable[P, T]:
+def virtual[**P, T](test: Callable[P, Coroutine[None, None, T]]) -> Callable[P, T]:
     """Make a test of a coroutine function, which runs in a virtual loop."""
 
     @functools.wraps(test)

@@ -15,7 +15,7 @@ from contextlib import closing, contextmanager, suppress
 from functools import cached_property, partial
 from pathlib import Path
 from threading import Event
-from typing import Any, BinaryIO, Final, TypeVar
+from typing import Any, BinaryIO, Final
 
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
@@ -35,7 +35,6 @@ from pyetcd.moved import logger_name
 
 log = logging.getLogger(logger_name(__name__))
 
-T = TypeVar("T")
 
 # S3's minimum part size and maximum part count for multipart uploads. We use the smallest parts
 # possible, because the current part is held in memory.
@@ -178,7 +177,7 @@ class Bucket:
             )
         return response
 
-    def _retry(
+    def _retry[T](
         self, name: str, send: Callable[[Any], T], received: Callable[[], int] = lambda: 0
     ) -> T:
         """Like `_request`, but with backoff if that is enabled. See `with_retries`."""
@@ -191,7 +190,7 @@ class Bucket:
 
         return self._request(name, send_with_retries if self._backoff else send)
 
-    def _request(self, name: str, send: Callable[[Any], T]) -> T:
+    def _request[T](self, name: str, send: Callable[[Any], T]) -> T:
         """Call `send` with the S3 client, and convert boto3 errors to OSError."""
         try:
             client = self._client

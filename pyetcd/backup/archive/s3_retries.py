@@ -9,7 +9,7 @@ import random
 import time
 from collections.abc import Callable
 from threading import Event
-from typing import Final, TypeVar
+from typing import Final
 
 from botocore import exceptions
 from botocore.httpsession import URLLib3SSLError
@@ -20,7 +20,6 @@ from pyetcd.moved import logger_name
 
 log = logging.getLogger(logger_name(__name__))
 
-T = TypeVar("T")
 
 _DEFAULT_ATTEMPTS: Final = 10
 # The delay doubles after each failure, within these bounds.
@@ -44,7 +43,7 @@ _TEMPORARY_CODES: Final = {"RequestTimeout", "SlowDown", "Throttling", "Throttli
 _reached: Final[set[str]] = set()
 
 
-def with_retries(
+def with_retries[T](
     send: Callable[[], T],
     received: Callable[[], int],
     attempts: int,

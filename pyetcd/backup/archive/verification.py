@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Container, Iterator
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from pyetcd.backup.archive.branches import Branches
 from pyetcd.backup.archive.catalog import Catalog, History, HistoryId
@@ -13,8 +13,6 @@ from pyetcd.backup.archive.plan import Plan, plan_restore
 from pyetcd.backup.archive.pool import Pool
 from pyetcd.backup.archive.replay import Goal
 from pyetcd.backup.errors import Archived, BackupError
-
-T = TypeVar("T")
 
 _SECOND: Final = 1_000_000_000
 # The maximum number of attempts at a check, which can fail spuriously as files are added or deleted
@@ -64,7 +62,7 @@ def rehearse_restore(*locations: Location) -> tuple[str, list[str]]:
     return _until_stable(restore)
 
 
-def _until_stable(check: Callable[[], tuple[T, list[str]]]) -> tuple[T, list[str]]:
+def _until_stable[T](check: Callable[[], tuple[T, list[str]]]) -> tuple[T, list[str]]:
     """Repeat a check until it passes or reports the same problems twice in a row."""
     result, problems = check()
     for _ in range(_MAX_ATTEMPTS - 1):

@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from pyetcd.backup.errors import BackupError, NotEnoughSpace
 from pyetcd.base.system.side_thread import SideThread
@@ -14,7 +14,6 @@ from pyetcd.server.server import MemberServer
 
 log = logging.getLogger(logger_name(__name__))
 
-T = TypeVar("T")
 
 # Timeout for a single storage call, which transfers a few megabytes at most
 TIMEOUT_SECONDS: Final = 60.0
@@ -23,7 +22,7 @@ TIMEOUT_SECONDS: Final = 60.0
 class Worker(Protocol):
     """Runs one blocking call at a time."""
 
-    async def run(self, job: Callable[[], T]) -> T:
+    async def run[T](self, job: Callable[[], T]) -> T:
         """Run a job and return its result or raise its error. Raises BackupError if it hangs."""
 
     def clean_up(self, job: Callable[[], object]) -> None:
@@ -36,7 +35,7 @@ class ThreadWorker:
     def __init__(self) -> None:
         self._thread = SideThread("backup")
 
-    async def run(self, job: Callable[[], T]) -> T:
+    async def run[T](self, job: Callable[[], T]) -> T:
         try:
             async with asyncio.timeout(TIMEOUT_SECONDS):
                 return await self._thread.run(job)

@@ -8,11 +8,9 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from pyetcd.base.system import real_time as time
-
-K = TypeVar("K")
 
 # The capacity of each queue, which is several thousand lines
 QUEUE_BYTES: Final = 1 << 20
@@ -47,7 +45,7 @@ class Wakeup:
         self._lock.acquire(timeout=seconds)
 
 
-class Queue(Generic[K]):
+class Queue[K]:
     """The lines for one output. Only one thread at a time may add to it."""
 
     def __init__(self, kind: K) -> None:
@@ -72,7 +70,7 @@ class Queue(Generic[K]):
             self.lines.append(line)
 
 
-class Writer(Generic[K]):
+class Writer[K]:
     """One queue for each kind of line, and the thread that empties them."""
 
     def __init__(
@@ -169,7 +167,7 @@ class Writer(Generic[K]):
         return has_lines
 
 
-def _close(queue: Queue[K]) -> None:
+def _close[K](queue: Queue[K]) -> None:
     output, queue.output = queue.output, None
     if output is not None:
         with suppress(OSError):

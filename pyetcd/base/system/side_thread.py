@@ -15,11 +15,9 @@ from concurrent.futures import Executor, Future
 from functools import partial
 from importlib import import_module
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pyetcd.base.system.files import replace_file
-
-T = TypeVar("T")
 
 # The name of the threads that save a `BackgroundFile`
 SAVING_THREAD: Final = "save"
@@ -40,7 +38,7 @@ class ThreadPool(Executor):
         self._jobs: deque[tuple[Future[Any], Callable[[], Any]]] = deque()
         self._running = 0
 
-    def submit(self, job: Callable[..., T], /, *args: Any, **options: Any) -> Future[T]:
+    def submit[T](self, job: Callable[..., T], /, *args: Any, **options: Any) -> Future[T]:
         """Queue a job, without waiting for it. Raises RuntimeError if no thread can be started."""
         done: Future[T] = Future()
         with self._lock:
@@ -76,7 +74,7 @@ class SideThread(ThreadPool):
         # Held until a call returns, even if its caller has stopped waiting
         self._busy = asyncio.Lock()
 
-    async def run(self, job: Callable[[], T]) -> T:
+    async def run[T](self, job: Callable[[], T]) -> T:
         """Return a job's result, or raise its error. Callers that give up leave nothing queued."""
         # In a future, an error would form a reference cycle with its traceback and the job's data.
         results: list[T] = []
@@ -101,7 +99,9 @@ class SideThread(ThreadPool):
         return results.pop()
 
 
-async def run_to_end(name: str, job: Callable[[], T], hurry: Callable[[], None] | None = None) -> T:
+async def run_to_end[T](
+    name: str, job: Callable[[], T], hurry: Callable[[], None] | None = None
+) -> T:
     """Return the result of a job that changes files, which runs in a thread of its own.
 
     A cancellation calls `hurry`, and then waits for the job to end.

@@ -10,7 +10,6 @@ from typing import Final, Self, TypeAlias
 from pyetcd.base.system import real_time as time
 from pyetcd.client import Client, ClientError, Unavailable, tls_context
 from pyetcd.client.etcd3.exceptions import PreconditionFailedError, translate
-from pyetcd.client.messages import M
 from pyetcd.protocol.messages import Message
 from pyetcd.protocol.messages.auth_service import AuthenticateRequest, AuthenticateResponse
 
@@ -97,7 +96,9 @@ class Connection:
         """Close all connections. Leases and locks remain until they expire."""
         self._client.close()
 
-    def _call(self, request: Message, response: type[M], *, idempotent: bool = False) -> M:
+    def _call[M: Message](
+        self, request: Message, response: type[M], *, idempotent: bool = False
+    ) -> M:
         with self._translating_errors():
             return self._client._call(
                 lambda client: client._gateway.call(request, response, idempotent=idempotent)

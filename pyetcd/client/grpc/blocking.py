@@ -2,13 +2,12 @@
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Generic
 
 from pyetcd.base.system import real_time as time
 from pyetcd.client.grpc.methods import Rpc, answer_of, check_end, common_headers, headers_of
 from pyetcd.client.grpc.protocol import Call, GrpcConnection
 from pyetcd.client.grpc.transport import GrpcTransport, pump, send_probe
-from pyetcd.client.http import S
+from pyetcd.client.http import ByteStream
 from pyetcd.client.messages import Messages, decode
 from pyetcd.client.pool import Pool, ProgressLimit
 from pyetcd.client.request import Answer, EndpointRequest
@@ -17,7 +16,7 @@ from pyetcd.protocol.framing.frames import Http2Error
 from pyetcd.protocol.messages import Message
 
 
-class BlockingGrpc(GrpcTransport[S]):
+class BlockingGrpc[S: ByteStream](GrpcTransport[S]):
     """The transport of pyetcdctl's short commands. The pool's streams must never suspend."""
 
     def __init__(self, pool: Pool[S]) -> None:
@@ -109,7 +108,7 @@ class BlockingGrpc(GrpcTransport[S]):
         return None
 
 
-class _Messages(Messages[Message], Generic[S]):
+class _Messages[S: ByteStream](Messages[Message]):
     def __init__(
         self, endpoint: str, method: Rpc, stream: S, connection: GrpcConnection, call: Call
     ) -> None:

@@ -3,12 +3,12 @@
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from typing import Final, Generic
+from typing import Final
 
 from pyetcd.base.system import real_time as time
 from pyetcd.client.grpc.methods import PROBE, Rpc, common_headers, headers_of, rpc_of
 from pyetcd.client.grpc.protocol import NO_STATUS, UNAVAILABLE, Call, GrpcConnection, NotHttp2
-from pyetcd.client.http import S
+from pyetcd.client.http import ByteStream
 from pyetcd.client.pool import Pool
 from pyetcd.client.reasons import is_tls_error, untrusted
 from pyetcd.client.request import JSON, Answer, EndpointRequest
@@ -40,7 +40,7 @@ class _Unclear(Exception):
     """gRPC did not get through, but that may be because the server is down."""
 
 
-class GrpcTransport(ABC, Generic[S]):
+class GrpcTransport[S: ByteStream](ABC):
     """What the transports with and without an event loop have in common."""
 
     def __init__(self, pool: Pool[S]) -> None:
@@ -168,7 +168,9 @@ class GrpcTransport(ABC, Generic[S]):
             raise NoAnswer(server_error(endpoint, answer, unsent=True))
 
 
-async def send_probe(stream: S, connection: GrpcConnection, address: Address) -> Call:
+async def send_probe[S: ByteStream](
+    stream: S, connection: GrpcConnection, address: Address
+) -> Call:
     """Send a probe on a connection that nobody else reads, and return it once it is over."""
     probe = Call(headers_of(PROBE, common_headers(address), {}), b"")
     connection.start(probe)
@@ -177,7 +179,7 @@ async def send_probe(stream: S, connection: GrpcConnection, address: Address) ->
     return probe
 
 
-async def pump(stream: S, connection: GrpcConnection) -> None:
+async def pump[S: ByteStream](stream: S, connection: GrpcConnection) -> None:
     """Send a connection's output, and handle the next input. Raises OSError or Http2Error."""
     connection.changed.clear()
     if connection.output:

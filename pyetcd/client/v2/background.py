@@ -2,14 +2,12 @@
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from pyetcd.client.cleanup import Cleanups, cancel_all
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.renewal import MAX_HOLDER_WATCHES, Renewals
 from pyetcd.client.v2.health import Health
-
-T = TypeVar("T")
 
 
 class Background:
@@ -28,7 +26,7 @@ class Background:
     def is_closing(self) -> bool:
         return self._closing is not None and not self._closing.done()
 
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run `work` in a task, which is cancelled when the client is closed."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
@@ -53,7 +51,7 @@ class Background:
         self.key_watches = asyncio.Semaphore(MAX_HOLDER_WATCHES)
 
 
-async def first_of(*calls: Coroutine[Any, Any, T]) -> T:
+async def first_of[T](*calls: Coroutine[Any, Any, T]) -> T:
     """Return the result of the first call to finish, and cancel the others."""
     tasks = [asyncio.create_task(call) for call in calls]
     try:

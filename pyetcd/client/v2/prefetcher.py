@@ -4,20 +4,18 @@ import asyncio
 import weakref
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pyetcd.client.cleanup import cancel_all
 from pyetcd.client.errors import Closed
 from pyetcd.client.forks import Origin
 from pyetcd.client.v2.client import Client
 
-T = TypeVar("T")
-
 # The most items that are fetched ahead of a caller that polls
 READ_AHEAD: Final = 100
 
 
-class Prefetcher(AsyncIterator[T]):
+class Prefetcher[T](AsyncIterator[T]):
     """Iterates over the results of repeated calls to `fetch`, which run in the client's tasks.
 
     Items are fetched on demand until a wait is cancelled. That indicates a caller that polls, and

@@ -6,7 +6,6 @@ from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
 from pyetcd.client.errors import NotEtcd
-from pyetcd.client.messages import M
 from pyetcd.client.request import listed
 from pyetcd.client.v3 import snapshot
 from pyetcd.client.v3.gateway import GatewayClient, checked
@@ -99,7 +98,7 @@ class Admin:
     def __init__(self, gateway: GatewayClient) -> None:
         self._gateway = gateway
 
-    async def _read(self, request: Message, kind: type[M]) -> M:
+    async def _read[M: Message](self, request: Message, kind: type[M]) -> M:
         return await self._gateway.call(request, kind)
 
     async def _change(self, kind: type[Message], **fields: object) -> None:

@@ -13,13 +13,9 @@ from contextlib import AbstractAsyncContextManager, AbstractContextManager, asyn
 from functools import partial, wraps
 from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, cast
 
 from pyetcd.client.forks import Origin
-
-F = TypeVar("F", bound=Callable[..., Any])
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class _Explained:
@@ -35,7 +31,7 @@ class _Explained:
     # The wrapped context manager. It comes from `contextlib`, so it also works as a decorator.
     _manager: object
 
-    def __call__(self, function: F) -> F:
+    def __call__[F: Callable[..., Any]](self, function: F) -> F:
         """Decorate a function so that each call runs inside a fresh context."""
         self.is_used = True
         return cast("Callable[[F], F]", self._manager)(function)
@@ -73,7 +69,7 @@ class _Explained:
                 )
 
 
-class Block(_Explained, AbstractContextManager[T]):
+class Block[T](_Explained, AbstractContextManager[T]):
     """A context manager returned by `Client`."""
 
     def __init__(
@@ -86,7 +82,7 @@ class Block(_Explained, AbstractContextManager[T]):
         self.subject = subject
         self._find_loop = find_loop
 
-    def __call__(self, function: F) -> F:
+    def __call__[F: Callable[..., Any]](self, function: F) -> F:
         """Decorate a function. Raises TypeError for coroutine and generator functions."""
         self.is_used = True
         kinds = (iscoroutinefunction, isgeneratorfunction, isasyncgenfunction)
@@ -116,7 +112,7 @@ class Block(_Explained, AbstractContextManager[T]):
         return self._manager.__exit__(kind, error, trace)
 
 
-class AsyncBlock(_Explained, AbstractAsyncContextManager[T]):
+class AsyncBlock[T](_Explained, AbstractAsyncContextManager[T]):
     """A context manager returned by `AsyncClient`."""
 
     usage = _Explained.usage.replace("with", "async with")
@@ -151,7 +147,7 @@ class AsyncBlock(_Explained, AbstractAsyncContextManager[T]):
         return await self._manager.__aexit__(kind, error, trace)
 
 
-def async_block(
+def async_block[**P, T](
     function: Callable[P, AsyncIterator[T]],
 ) -> Callable[P, AsyncBlock[T]]:
     """Like `asynccontextmanager`, but the decorated function returns an `AsyncBlock`."""

@@ -8,7 +8,7 @@ import os
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final, Self, TypeVar, Unpack
+from typing import TYPE_CHECKING, Final, Self, Unpack
 
 from pyetcd.client.environment import read_arguments
 from pyetcd.client.stop_signals import StopSignals
@@ -22,7 +22,7 @@ from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease
 from pyetcd.client.v3.lock import Lock
 from pyetcd.client.v3.mapping import BlockingMapping, OnChange
 from pyetcd.client.v3.schedule import Schedule, check_takes_leadership
-from pyetcd.client.v3.settings.last_good import Parse, Parsed
+from pyetcd.client.v3.settings.last_good import Parse
 from pyetcd.client.v3.settings.live import BlockingSettings
 from pyetcd.client.v3.stm import Stm, run_blocking
 from pyetcd.client.v3.watch import Watch
@@ -35,8 +35,6 @@ from pyetcd.client.v3.wire import (
     RangeOptions,
     TxnResult,
 )
-
-T = TypeVar("T")
 
 _V2_CLIENT: Final = "pyetcd.client.v2.Client, the asyncio client of the v2 API,"
 _V2_NAMES: Final = (
@@ -104,7 +102,7 @@ class Client(BlockingAdmin):
     def __repr__(self) -> str:
         return f"<Client {', '.join(self._client._endpoints.urls)}>"
 
-    def stm(
+    def stm[T](
         self,
         function: Callable[[Stm], T],
         *,
@@ -138,7 +136,7 @@ class Client(BlockingAdmin):
         mapping.client, mapping._run_on_loop = self, self._run
         return mapping
 
-    def settings(
+    def settings[Parsed](
         self,
         prefix: Key,
         parse: Parse[Parsed],

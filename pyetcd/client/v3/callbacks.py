@@ -10,9 +10,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
-from typing import Any, Final, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final
 
 _NEEDS_ASYNC_CLIENT: Final = "Client cannot run a coroutine function as {}; use AsyncClient"
 
@@ -30,7 +28,7 @@ class Helper:
         threading.Thread(target=_work, args=[self._jobs], name="etcd-helper", daemon=True).start()
         weakref.finalize(self, self._jobs.put, None).atexit = False
 
-    def run(self, function: Callable[..., T], *args: Any) -> asyncio.Future[T]:
+    def run[T](self, function: Callable[..., T], *args: Any) -> asyncio.Future[T]:
         loop, context = asyncio.get_running_loop(), copy_context()
         future: asyncio.Future[T] = loop.create_future()
 
@@ -79,7 +77,7 @@ def reject_blocking(role: str, function: object) -> None:
         raise TypeError(f"AsyncClient needs a coroutine function as {role}; use `async def`")
 
 
-def in_thread(
+def in_thread[T](
     callback: Callable[[T], object], role: str = "on_change"
 ) -> Callable[[T], Awaitable[None]]:
     """Wrap a callback to run in a thread, so that it can call the blocking client."""
@@ -87,7 +85,7 @@ def in_thread(
     return partial(Helper().run, call)
 
 
-def in_new_threads(job: Callable[[T], object]) -> Callable[[T], Awaitable[None]]:
+def in_new_threads[T](job: Callable[[T], object]) -> Callable[[T], Awaitable[None]]:
     """Wrap a job so that each call gets a thread of its own.
 
     Libraries such as Django keep a connection per thread, which may be dead by the next call.
@@ -112,7 +110,7 @@ def _close_django_connections() -> None:
         connections.close_all()
 
 
-def _guarded(callback: Callable[[T], object], role: str) -> Callable[[T], None]:
+def _guarded[T](callback: Callable[[T], object], role: str) -> Callable[[T], None]:
     check_function(role, callback)
     if inspect.iscoroutinefunction(callback):
         raise TypeError(_NEEDS_ASYNC_CLIENT.format(role))

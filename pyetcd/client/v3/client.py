@@ -9,7 +9,7 @@ import os
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
-from typing import Final, Self, TypeVar, Unpack
+from typing import Final, Self, Unpack
 
 from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.environment import read_arguments
@@ -34,7 +34,7 @@ from pyetcd.client.v3.past import Past
 from pyetcd.client.v3.registration import Registration, Registry
 from pyetcd.client.v3.schedule import Schedule, check_takes_leadership
 from pyetcd.client.v3.service import Service
-from pyetcd.client.v3.settings.last_good import Parse, Parsed
+from pyetcd.client.v3.settings.last_good import Parse
 from pyetcd.client.v3.settings.live import AsyncSettings
 from pyetcd.client.v3.stm import AsyncStm, run
 from pyetcd.client.v3.watch import AsyncWatch, EventStream
@@ -63,9 +63,6 @@ from pyetcd.protocol.messages.rpc import (
     RangeRequest,
     RangeResponse,
 )
-
-L = TypeVar("L", bound=LiveMapping)
-T = TypeVar("T")
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 DEFAULT_TIMEOUT_SECONDS: Final = 5.0
@@ -353,7 +350,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         """
         return await execute(self._gateway, Txn(compare, then, otherwise))
 
-    async def stm(
+    async def stm[T](
         self,
         function: Callable[[AsyncStm], Awaitable[T]],
         *,
@@ -434,7 +431,9 @@ class AsyncClient(LeaseCalls, Past, Admin):
         """
         return await self._map(AsyncMapping, prefix, on_change)
 
-    async def _map(self, kind: type[L], prefix: Key, on_change: OnChange | None) -> L:
+    async def _map[L: LiveMapping](
+        self, kind: type[L], prefix: Key, on_change: OnChange | None
+    ) -> L:
         if on_change is not None:
             check_function("on_change", on_change)
         mirror = Mirror(self._gateway, prefix)
@@ -442,7 +441,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         self._cancel_on_close(mapping.task)
         return mapping
 
-    async def settings(
+    async def settings[Parsed](
         self,
         prefix: Key,
         parse: Parse[Parsed],

@@ -5,14 +5,14 @@ The transport sends them as gRPC, or to the JSON gateway where only HTTP/1.1 get
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import BAD_LOGINS, NotEtcd, Refused, bare, refusal
 from pyetcd.client.forks import PerProcess
 from pyetcd.client.grpc.methods import rpc_of
 from pyetcd.client.idempotence import is_idempotent
-from pyetcd.client.messages import M, Messages, decode
+from pyetcd.client.messages import Messages, decode
 from pyetcd.client.request import (
     JSON,
     Answer,
@@ -37,7 +37,6 @@ if TYPE_CHECKING:
 
     from pyetcd.client.v3.background import Background
 
-T = TypeVar("T")
 
 # The errors for a token that is missing, has expired, or predates a change to users or roles
 LOGIN_NEEDED: Final = (
@@ -72,7 +71,7 @@ class GatewayClient:
         """Return a key as the cluster stores it, with the prefixes of any namespaces."""
         return key
 
-    async def call(
+    async def call[M: Message](
         self,
         message: Message,
         kind: type[M],
@@ -141,11 +140,11 @@ class GatewayClient:
         """The token that requests are sent with, or "" if there is none."""
         return self._endpoints.authorization
 
-    async def read(self, message: Message, kind: type[M]) -> M:
+    async def read[M: Message](self, message: Message, kind: type[M]) -> M:
         """Send a read request, retrying until a member responds. Raises Refused if rejected."""
         return await self.until_answered(lambda: self.call(message, kind))
 
-    async def until_answered(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def until_answered[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Call `attempt` until it no longer raises Unavailable, and return its result."""
         return await self.background.outage.until_answered(attempt)
 
@@ -162,7 +161,7 @@ class GatewayClient:
 
         return await self.background.watches.start(request, open_stream, self.log_in)
 
-    async def open(
+    async def open[M: Message](
         self,
         message: Message,
         kind: type[M],
@@ -217,7 +216,7 @@ class GatewayClient:
             self._endpoints.authorization = (await decode(AuthenticateResponse, content)).token
 
 
-def checked(kind: type[M], **fields: object) -> M:
+def checked[M: Message](kind: type[M], **fields: object) -> M:
     """Build a request from a program's strings and numbers. Raises Refused as a server would."""
     try:
         return kind.from_json(fields)

@@ -9,11 +9,9 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from pyetcd.client.errors import Closed
-
-T = TypeVar("T")
 
 
 class Latch:
@@ -34,7 +32,7 @@ class Latch:
             self._closed.acquire()
 
 
-class LoopCall(Generic[T]):
+class LoopCall[T]:
     """One call. The calling thread can cancel it at any point, even before it has started."""
 
     def __init__(

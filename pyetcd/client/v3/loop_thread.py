@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import AbstractAsyncContextManager, closing, contextmanager, suppress
 from functools import partial
-from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
+from typing import Any, Concatenate, Final, Self, cast
 
 from pyetcd.client import uwsgi_options
 from pyetcd.client.at_exit import after_exit_handlers
@@ -28,10 +28,6 @@ from pyetcd.client.v3.lock import Lock
 from pyetcd.client.v3.loop_call import LoopCall
 from pyetcd.client.v3.watch import AsyncWatch, EventStream, Watch
 from pyetcd.client.v3.wire import KeyValue
-
-P = ParamSpec("P")
-T = TypeVar("T")
-U = TypeVar("U")
 
 # How long garbage collection and interpreter exit wait for a client to close
 _CLOSE_SECONDS: Final = 1.0
@@ -57,7 +53,7 @@ class _Worker:
         self.thread = threading.Thread(target=_run_loop, args=[self.loop], name="etcd", daemon=True)
         self.thread.start()
 
-    def cancel(self, call: LoopCall[T]) -> None:
+    def cancel[T](self, call: LoopCall[T]) -> None:
         # A forked child shares the loop's wake-up socket with its parent.
         if not self.origin.is_inherited:
             call.cancel()
@@ -119,7 +115,7 @@ class LoopThread:
         self._check_open()
         return self._workers.get().loop
 
-    def _start(self, call: LoopCall[T]) -> None:
+    def _start[T](self, call: LoopCall[T]) -> None:
         """Start a call on the event loop. Raises RuntimeError if the client is closed."""
         try:
             self._check_open()
@@ -133,7 +129,7 @@ class LoopThread:
             self._workers.get().thread.join()
             call.discard()
 
-    def _call(
+    def _call[**P, T](
         self,
         method: Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]],
         *args: P.args,
@@ -157,7 +153,7 @@ class LoopThread:
 
         return self._pull(scan.kvs.popleft, read_page)
 
-    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a call on the event loop and wait for it. Interrupting the wait cancels the call."""
         worker = self._workers.get()
         call = LoopCall(worker.loop, coroutine, worker.calls, worker.create_lock)
@@ -167,12 +163,12 @@ class LoopThread:
         finally:
             worker.cancel(call)
 
-    def _enter(self, manager: AbstractAsyncContextManager[T]) -> Block[T]:
+    def _enter[T](self, manager: AbstractAsyncContextManager[T]) -> Block[T]:
         """Return a blocking wrapper that enters and exits an async context manager in one task."""
         return self._enter_as(lambda value: value, manager)
 
     @contextmanager
-    def _hold(self, manager: AbstractAsyncContextManager[T]) -> Iterator[T]:
+    def _hold[T](self, manager: AbstractAsyncContextManager[T]) -> Iterator[T]:
         entered: list[T] = []
         left = asyncio.Event()
 
@@ -215,7 +211,7 @@ class LoopThread:
                 raise LeaseLost((held if isinstance(held, Lease) else held.lease).id) from None
             raise
 
-    def _iterate(
+    def _iterate[T](
         self, manager: AbstractAsyncContextManager[AsyncIterator[T]]
     ) -> Block[Iterator[T]]:
         """Return a blocking wrapper for a context manager that provides an endless iterator."""
@@ -247,7 +243,7 @@ class LoopThread:
 
         return self._enter_as(convert, manager)
 
-    def _enter_as(
+    def _enter_as[T, U](
         self, convert: Callable[[T], U], manager: AbstractAsyncContextManager[T]
     ) -> Block[U]:
         """Like `_enter`, but convert the value that the `with` statement provides."""
@@ -262,7 +258,7 @@ class LoopThread:
         subject = manager.subject if isinstance(manager, AsyncBlock | EventStream) else ""
         return Block(hold(), subject, self._find_loop)
 
-    def _pull(self, pop: Callable[[], T], fill: Callable[[], None]) -> Iterator[T]:
+    def _pull[T](self, pop: Callable[[], T], fill: Callable[[], None]) -> Iterator[T]:
         """Return an iterator that takes items from a buffer with `pop`, and refills it with `fill`.
 
         `pop` raises IndexError if the buffer is empty. `fill` adds items to the buffer instead of

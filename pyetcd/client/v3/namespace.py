@@ -9,9 +9,9 @@ from typing import Any, cast
 
 from pyetcd.client.errors import Attempt, Refused, Unavailable
 from pyetcd.client.idempotence import is_idempotent
-from pyetcd.client.messages import M, Messages
+from pyetcd.client.messages import Messages
 from pyetcd.client.v3.background import Background
-from pyetcd.client.v3.gateway import GatewayClient, T
+from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.streams import Relayed
 from pyetcd.client.v3.wire import Key, encoded, prefix_end
 from pyetcd.protocol.messages import Message
@@ -39,7 +39,7 @@ class Namespace(GatewayClient):
     def absolute(self, key: bytes) -> bytes:
         return self._outer.absolute(self._prefix + key)
 
-    async def call(self, message: Message, kind: type[M], **options: Any) -> M:
+    async def call[M: Message](self, message: Message, kind: type[M], **options: Any) -> M:
         response = await self._outer.call(self._with_prefix(message), kind, **options)
         # These two responses can list keys outside the namespace.
         if isinstance(response, LeaseTimeToLiveResponse):
@@ -53,13 +53,15 @@ class Namespace(GatewayClient):
     async def watch(self, request: WatchCreateRequest) -> Messages[WatchResponse]:
         return Relayed(await self._outer.watch(self._with_prefix(request)), self._remove_prefix)
 
-    async def open(self, message: Message, kind: type[M], **options: Any) -> Messages[M]:
+    async def open[M: Message](
+        self, message: Message, kind: type[M], **options: Any
+    ) -> Messages[M]:
         return await self._outer.open(message, kind, **options)  # A snapshot has no keys.
 
     async def log_in(self, old_token: str) -> None:
         await self._outer.log_in(old_token)
 
-    def _with_prefix(self, request: M) -> M:
+    def _with_prefix[M: Message](self, request: M) -> M:
         """Return a copy of a request with the prefix added to every key."""
         request = cast(M, request.decode(request.encode()))
         for part in _keyed_parts(request):
@@ -99,7 +101,7 @@ class Limited(Namespace):
         super().__init__(outer, b"")
         self._seconds = seconds
 
-    async def call(self, message: Message, kind: type[M], **options: Any) -> M:
+    async def call[M: Message](self, message: Message, kind: type[M], **options: Any) -> M:
         call = self._outer.call(message, kind, **options)
         # A renewal has a timeout of its own, and a late response to it still counts.
         if options.get("timeout_seconds") or asyncio.current_task() is None:
@@ -110,7 +112,7 @@ class Limited(Namespace):
     async def watch(self, request: WatchCreateRequest) -> Messages[WatchResponse]:
         return await self._limit(self._outer.watch(request), None, False)
 
-    async def _limit(self, request: Awaitable[T], endpoint: str | None, is_write: bool) -> T:
+    async def _limit[T](self, request: Awaitable[T], endpoint: str | None, is_write: bool) -> T:
         endpoint = endpoint or self._endpoints.preferred
         try:
             async with asyncio.timeout(self._seconds):

@@ -10,7 +10,7 @@ import math
 import secrets
 import threading
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from pyetcd.base.system import real_time as time
 from pyetcd.client.endpoints import check_wait
@@ -32,7 +32,6 @@ from pyetcd.client.v3.wire import (
     put_request,
 )
 
-T = TypeVar("T")
 # The signature of a client's `txn` method
 _Txn: TypeAlias = Callable[
     [Iterable[Compare], Iterable[Operation], Iterable[Operation]], Awaitable[TxnResult]
@@ -173,7 +172,7 @@ class Stm:
         self._stm.delete(key)
 
 
-async def run(
+async def run[T](
     txn: _Txn,
     function: Callable[[AsyncStm], Awaitable[T]],
     wait_seconds: float | None,
@@ -212,7 +211,7 @@ async def run(
             stm = AsyncStm(txn)  # What the failed commit has read is outdated by now.
 
 
-def run_blocking(
+def run_blocking[T](
     txn: Callable[..., TxnResult],
     function: Callable[[Stm], T],
     wait_seconds: float | None,
@@ -237,7 +236,7 @@ def run_blocking(
     return complete(run(execute, call, wait_seconds, conditions, sleep))
 
 
-def _awaitable(result: Awaitable[T]) -> Awaitable[T]:
+def _awaitable[T](result: Awaitable[T]) -> Awaitable[T]:
     if not inspect.isawaitable(result):
         raise TypeError("AsyncClient.stm needs a coroutine function; define it with `async def`")
     return result

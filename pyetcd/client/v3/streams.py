@@ -6,14 +6,15 @@ from typing import TYPE_CHECKING
 from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.client.lines import Lines
-from pyetcd.client.messages import M, Messages, decode
+from pyetcd.client.messages import Messages, decode
 from pyetcd.client.request import json_object, text_of
 
 if TYPE_CHECKING:
     from pyetcd.client.liveness import Liveness
+    from pyetcd.protocol.messages import Message
 
 
-class JsonLines(Messages[M]):
+class JsonLines[M: Message](Messages[M]):
     """The messages in a response of the gateway. `liveness` checks a member that is silent."""
 
     def __init__(self, lines: Lines, kind: type[M], liveness: "Liveness | None") -> None:
@@ -50,7 +51,7 @@ class JsonLines(Messages[M]):
         self._heard_at = time.monotonic()
 
 
-class Relayed(Messages[M]):
+class Relayed[M: Message](Messages[M]):
     """Shows each message of another stream to a function, which may modify it."""
 
     def __init__(self, source: Messages[M], observe: Callable[[M], object]) -> None:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import ClientError, Refused, refusal
@@ -18,8 +18,6 @@ from pyetcd.protocol.messages.rpc import (
     WatchCreateRequest,
     WatchResponse,
 )
-
-T = TypeVar("T")
 
 # A stream that works is never silent for longer, because it is checked.
 _MAX_SILENT_SECONDS: Final = CHECK_SECONDS + 1
@@ -202,7 +200,7 @@ class WatchConnection:
         self._token = token or self._gateway.token
         return self._stream
 
-    async def _in_time(self, step: Awaitable[T]) -> T:
+    async def _in_time[T](self, step: Awaitable[T]) -> T:
         """Await a step, which `reconnect_seconds` limits while the watch is resuming."""
         if (seconds := self._reconnect_seconds) is None or not self._is_resuming:
             return await step

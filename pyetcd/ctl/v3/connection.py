@@ -5,7 +5,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Self, TypeAlias, TypeVar
+from typing import Any, Final, Self
 
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import (
@@ -39,9 +39,6 @@ _HINTS: Final[dict[type | str, str]] = {
 # The delay between connection attempts
 _RETRY_SECONDS: Final = 0.05
 _RELEASE_SECONDS: Final = 1.0
-
-Answer = TypeVar("Answer", bound=Message)
-Result = TypeVar("Result")
 
 
 class Exit(enum.IntEnum):
@@ -106,7 +103,7 @@ class ClusterClient:
                     await self.gateway.background.close()
         await self.endpoints.close()
 
-    async def call(
+    async def call[Answer: Message](
         self,
         request: Message,
         answer: type[Answer],
@@ -131,13 +128,13 @@ class ClusterClient:
         """Send a request and return the matching response, such as a PutResponse."""
         return await self.call(request, route_of(request).response)
 
-    async def open(
+    async def open[Answer: Message](
         self, request: Message, answer: type[Answer], **options: Any
     ) -> Messages[Answer]:
         """Open a response stream, passing `options` to `GatewayClient`. Raises ClientError."""
         return await self.connected(partial(self.gateway.open, request, answer, **options))
 
-    async def connected(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
+    async def connected[Result](self, attempt: Callable[[], Awaitable[Result]]) -> Result:
         """Retry refused connections until the dial timeout, in case the servers are starting."""
         while True:
             try:
@@ -163,10 +160,10 @@ class ClusterClient:
         return (await self.endpoints.ask(url, EndpointRequest("GET", "/metrics"))).body
 
 
-Action: TypeAlias = Callable[[ClusterClient], Awaitable[Result]]
+type Action[Result] = Callable[[ClusterClient], Awaitable[Result]]
 
 
-def with_cluster(
+def with_cluster[Result](
     settings: Settings,
     action: Action[Result],
     *,
@@ -195,19 +192,19 @@ def with_cluster(
     return run(act()) if needs_loop else run_directly(act())
 
 
-def run(action: Coroutine[Any, Any, Result]) -> Result:
+def run[Result](action: Coroutine[Any, Any, Result]) -> Result:
     """Run an action in an event loop and return its result. Client errors are raised as Failed."""
     import asyncio
 
     return asyncio.run(_reported(action))
 
 
-def run_directly(action: Coroutine[Any, Any, Result]) -> Result:
+def run_directly[Result](action: Coroutine[Any, Any, Result]) -> Result:
     """Like `run`, but without an event loop. The action must connect with `connect_directly`."""
     return complete(_reported(action))
 
 
-async def _reported(action: Awaitable[Result]) -> Result:
+async def _reported[Result](action: Awaitable[Result]) -> Result:
     try:
         return await action
     except (ClientError, TimeoutError) as error:

@@ -3,7 +3,7 @@
 import re
 import sys
 from collections.abc import Callable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
@@ -16,8 +16,6 @@ from pyetcd.ctl.v3.keys import delete, get, put, put_request, range_request
 from pyetcd.ctl.v3.output import show_keys
 from pyetcd.ctl.v3.words import split_words, unquoted
 from pyetcd.protocol.messages import rpc
-
-T = TypeVar("T")
 
 _COMPARISON: Final = re.compile(r'(\w+)\("((?:[^"\\]|\\.)*)"\)\s*(\S+)\s*"((?:[^"\\]|\\.)*)"\s*')
 _RESULTS: Final = {
@@ -56,7 +54,7 @@ def txn(settings: Settings, interactive: bool) -> None:
         del key
     """
 
-    def part(title: str, parse: Callable[[str], T]) -> list[T]:
+    def part[T](title: str, parse: Callable[[str], T]) -> list[T]:
         if interactive or sys.stdin.isatty():
             click.echo(title, err=not interactive)
         return [parse(line) for line in read_part()]

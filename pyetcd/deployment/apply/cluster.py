@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from pyetcd.base.certificates.clients import verify_as_go_does
 from pyetcd.base.certificates.pem import load_verify_locations
@@ -25,7 +25,6 @@ from pyetcd.deployment.apply.tunnel import Routes, Tunnel
 from pyetcd.deployment.machines import Machine
 from pyetcd.protocol.messages.maintenance import StatusRequest, StatusResponse
 
-_Result = TypeVar("_Result")
 _SIZES = re.compile(rb"(?m)^(?:etcd_mvcc_db_total|pyetcd_mvcc_history)_size_in_bytes (\S+)")
 
 
@@ -197,8 +196,8 @@ class Cluster:
             reason = error.attempts[-1].reason if isinstance(error, Unavailable) else str(error)
             return FailedProbe(url, reason.splitlines()[-1].strip())
 
-    def _ask(self, url: str, call: Callable[[Endpoints], Awaitable[_Result]]) -> _Result:
-        async def run() -> _Result:
+    def _ask[Result](self, url: str, call: Callable[[Endpoints], Awaitable[Result]]) -> Result:
+        async def run() -> Result:
             tls = self._tls() if url.startswith("https:") else None
             endpoints = Endpoints(url, tls=tls, transport=Tunnel(self._routes, tls))
             try:

@@ -16,13 +16,11 @@ from contextlib import contextmanager, suppress
 from importlib.resources import files
 from io import BytesIO
 from tempfile import TemporaryFile, mkdtemp
-from typing import IO, Final, NamedTuple, TypeVar
+from typing import IO, Final, NamedTuple
 
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.relay import RESPONSE_SECONDS
 from pyetcd.deployment.machines import PEER_PORT, Machine
-
-_Result = TypeVar("_Result")
 
 # The first line of the input holds the script and its arguments. They thus need no quoting for the
 # user's login shell, and appear neither in the process list nor in sudo's log.
@@ -469,9 +467,9 @@ def _send(
                 stdin.close()
 
 
-def _in_background(function: Callable[[], _Result]) -> Future[_Result]:
+def _in_background[Result](function: Callable[[], Result]) -> Future[Result]:
     """Call a function that may block forever, in a thread that does not keep the process alive."""
-    future: Future[_Result] = Future()
+    future: Future[Result] = Future()
 
     def call() -> None:
         try:

@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 from pyetcd.client.errors import Attempt
 from pyetcd.client.http import BadAnswer, Connection
@@ -17,7 +17,6 @@ from pyetcd.client.transport import NoAnswer, OnHeader, split_url
 from pyetcd.deployment.apply.relay import Socket
 from pyetcd.deployment.apply.remote import Relay, Remote
 
-_Result = TypeVar("_Result")
 Link: TypeAlias = Socket | Relay
 # The machine that connects, or None for this one, and the host to which it connects
 _Route: TypeAlias = tuple[Remote | None, str]
@@ -139,7 +138,7 @@ class _Stream:
         with suppress(OSError):
             self._link.close()
 
-    def _complete(self, operation: Callable[[], _Result]) -> _Result:
+    def _complete[Result](self, operation: Callable[[], Result]) -> Result:
         while True:
             with suppress(ssl.SSLWantReadError):
                 return operation()

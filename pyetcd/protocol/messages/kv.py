@@ -54,7 +54,7 @@ class KeyValue(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "KeyValue":
+    def decode(data: bytes) -> KeyValue:
         at, end = 0, len(data)
         message = KeyValue()
         while at < end:
@@ -88,7 +88,7 @@ class Event(Message):
     __slots__ = ("kv", "prev_kv", "type")
 
     def __init__(
-        self, type: int = 0, kv: "KeyValue | None" = None, prev_kv: "KeyValue | None" = None
+        self, type: int = 0, kv: KeyValue | None = None, prev_kv: KeyValue | None = None
     ) -> None:
         self.type = type
         self.kv = kv  # for a deletion, only `key` and `mod_revision` are set
@@ -105,7 +105,7 @@ class Event(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "Event":
+    def decode(data: bytes) -> Event:
         at, end = 0, len(data)
         message = Event()
         while at < end:

@@ -78,7 +78,7 @@ class ResponseHeader(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "ResponseHeader":
+    def decode(data: bytes) -> ResponseHeader:
         at, end = 0, len(data)
         message = ResponseHeader()
         while at < end:
@@ -175,7 +175,7 @@ class RangeRequest(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "RangeRequest":
+    def decode(data: bytes) -> RangeRequest:
         at, end = 0, len(data)
         message = RangeRequest()
         while at < end:
@@ -231,8 +231,8 @@ class RangeResponse(Message):
 
     def __init__(
         self,
-        header: "ResponseHeader | None" = None,
-        kvs: "list[KeyValue] | None" = None,
+        header: ResponseHeader | None = None,
+        kvs: list[KeyValue] | None = None,
         more: bool = False,
         count: int = 0,
     ) -> None:
@@ -254,7 +254,7 @@ class RangeResponse(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "RangeResponse":
+    def decode(data: bytes) -> RangeResponse:
         at, end = 0, len(data)
         message = RangeResponse()
         while at < end:
@@ -276,7 +276,7 @@ class RangeResponse(Message):
 class RangeStreamResponse(Message):
     __slots__ = ("range_response",)
 
-    def __init__(self, range_response: "RangeResponse | None" = None) -> None:
+    def __init__(self, range_response: RangeResponse | None = None) -> None:
         self.range_response = range_response
 
     def write(self, parts: list[bytes]) -> int:
@@ -286,7 +286,7 @@ class RangeStreamResponse(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "RangeStreamResponse":
+    def decode(data: bytes) -> RangeStreamResponse:
         at, end = 0, len(data)
         message = RangeStreamResponse()
         while at < end:
@@ -335,7 +335,7 @@ class PutRequest(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "PutRequest":
+    def decode(data: bytes) -> PutRequest:
         at, end = 0, len(data)
         message = PutRequest()
         while at < end:
@@ -369,7 +369,7 @@ class PutResponse(Message):
     __slots__ = ("header", "prev_kv")
 
     def __init__(
-        self, header: "ResponseHeader | None" = None, prev_kv: "KeyValue | None" = None
+        self, header: ResponseHeader | None = None, prev_kv: KeyValue | None = None
     ) -> None:
         self.header = header
         self.prev_kv = prev_kv
@@ -383,7 +383,7 @@ class PutResponse(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "PutResponse":
+    def decode(data: bytes) -> PutResponse:
         at, end = 0, len(data)
         message = PutResponse()
         while at < end:
@@ -417,7 +417,7 @@ class DeleteRangeRequest(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "DeleteRangeRequest":
+    def decode(data: bytes) -> DeleteRangeRequest:
         at, end = 0, len(data)
         message = DeleteRangeRequest()
         while at < end:
@@ -439,9 +439,9 @@ class DeleteRangeResponse(Message):
 
     def __init__(
         self,
-        header: "ResponseHeader | None" = None,
+        header: ResponseHeader | None = None,
         deleted: int = 0,
-        prev_kvs: "list[KeyValue] | None" = None,
+        prev_kvs: list[KeyValue] | None = None,
     ) -> None:
         self.header = header
         self.deleted = deleted
@@ -458,7 +458,7 @@ class DeleteRangeResponse(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "DeleteRangeResponse":
+    def decode(data: bytes) -> DeleteRangeResponse:
         at, end = 0, len(data)
         message = DeleteRangeResponse()
         while at < end:
@@ -480,10 +480,10 @@ class RequestOp(Message):
 
     def __init__(
         self,
-        request_range: "RangeRequest | None" = None,
-        request_put: "PutRequest | None" = None,
-        request_delete_range: "DeleteRangeRequest | None" = None,
-        request_txn: "TxnRequest | None" = None,
+        request_range: RangeRequest | None = None,
+        request_put: PutRequest | None = None,
+        request_delete_range: DeleteRangeRequest | None = None,
+        request_txn: TxnRequest | None = None,
     ) -> None:
         self.request_range = request_range
         self.request_put = request_put
@@ -503,7 +503,7 @@ class RequestOp(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes, depth: int = 0, at: int = 0, end: int = -1) -> "RequestOp":
+    def decode(data: bytes, depth: int = 0, at: int = 0, end: int = -1) -> RequestOp:
         if depth > MAX_DEPTH:
             raise DecodeError(f"more than {MAX_DEPTH} messages are nested")
         end = len(data) if end < 0 else end
@@ -549,10 +549,10 @@ class ResponseOp(Message):
 
     def __init__(
         self,
-        response_range: "RangeResponse | None" = None,
-        response_put: "PutResponse | None" = None,
-        response_delete_range: "DeleteRangeResponse | None" = None,
-        response_txn: "TxnResponse | None" = None,
+        response_range: RangeResponse | None = None,
+        response_put: PutResponse | None = None,
+        response_delete_range: DeleteRangeResponse | None = None,
+        response_txn: TxnResponse | None = None,
     ) -> None:
         self.response_range = response_range
         self.response_put = response_put
@@ -572,7 +572,7 @@ class ResponseOp(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes, depth: int = 0, at: int = 0, end: int = -1) -> "ResponseOp":
+    def decode(data: bytes, depth: int = 0, at: int = 0, end: int = -1) -> ResponseOp:
         if depth > MAX_DEPTH:
             raise DecodeError(f"more than {MAX_DEPTH} messages are nested")
         end = len(data) if end < 0 else end
@@ -631,11 +631,11 @@ class Compare(Message):
         result: int = 0,
         target: int = 0,
         key: bytes = b"",
-        version: "int | None" = None,
-        create_revision: "int | None" = None,
-        mod_revision: "int | None" = None,
-        value: "bytes | None" = None,
-        lease: "int | None" = None,
+        version: int | None = None,
+        create_revision: int | None = None,
+        mod_revision: int | None = None,
+        value: bytes | None = None,
+        lease: int | None = None,
         range_end: bytes = b"",
     ) -> None:
         self.result = result
@@ -671,7 +671,7 @@ class Compare(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "Compare":
+    def decode(data: bytes) -> Compare:
         at, end = 0, len(data)
         message = Compare()
         while at < end:
@@ -730,9 +730,9 @@ class TxnRequest(Message):
 
     def __init__(
         self,
-        compare: "list[Compare] | None" = None,
-        success: "list[RequestOp] | None" = None,
-        failure: "list[RequestOp] | None" = None,
+        compare: list[Compare] | None = None,
+        success: list[RequestOp] | None = None,
+        failure: list[RequestOp] | None = None,
     ) -> None:
         self.compare = [] if compare is None else compare
         self.success = [] if success is None else success
@@ -749,7 +749,7 @@ class TxnRequest(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes, depth: int = 0, at: int = 0, end: int = -1) -> "TxnRequest":
+    def decode(data: bytes, depth: int = 0, at: int = 0, end: int = -1) -> TxnRequest:
         if depth > MAX_DEPTH:
             raise DecodeError(f"more than {MAX_DEPTH} messages are nested")
         end = len(data) if end < 0 else end
@@ -775,9 +775,9 @@ class TxnResponse(Message):
 
     def __init__(
         self,
-        header: "ResponseHeader | None" = None,
+        header: ResponseHeader | None = None,
         succeeded: bool = False,
-        responses: "list[ResponseOp] | None" = None,
+        responses: list[ResponseOp] | None = None,
     ) -> None:
         self.header = header
         self.succeeded = succeeded
@@ -794,7 +794,7 @@ class TxnResponse(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes, depth: int = 0, at: int = 0, end: int = -1) -> "TxnResponse":
+    def decode(data: bytes, depth: int = 0, at: int = 0, end: int = -1) -> TxnResponse:
         if depth > MAX_DEPTH:
             raise DecodeError(f"more than {MAX_DEPTH} messages are nested")
         end = len(data) if end < 0 else end
@@ -831,7 +831,7 @@ class CompactionRequest(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "CompactionRequest":
+    def decode(data: bytes) -> CompactionRequest:
         at, end = 0, len(data)
         message = CompactionRequest()
         while at < end:
@@ -849,7 +849,7 @@ class CompactionRequest(Message):
 class CompactionResponse(Message):
     __slots__ = ("header",)
 
-    def __init__(self, header: "ResponseHeader | None" = None) -> None:
+    def __init__(self, header: ResponseHeader | None = None) -> None:
         self.header = header
 
     def write(self, parts: list[bytes]) -> int:
@@ -859,7 +859,7 @@ class CompactionResponse(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "CompactionResponse":
+    def decode(data: bytes) -> CompactionResponse:
         at, end = 0, len(data)
         message = CompactionResponse()
         while at < end:
@@ -877,9 +877,9 @@ class WatchRequest(Message):
 
     def __init__(
         self,
-        create_request: "WatchCreateRequest | None" = None,
-        cancel_request: "WatchCancelRequest | None" = None,
-        progress_request: "WatchProgressRequest | None" = None,
+        create_request: WatchCreateRequest | None = None,
+        cancel_request: WatchCancelRequest | None = None,
+        progress_request: WatchProgressRequest | None = None,
     ) -> None:
         self.create_request = create_request
         self.cancel_request = cancel_request
@@ -896,7 +896,7 @@ class WatchRequest(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "WatchRequest":
+    def decode(data: bytes) -> WatchRequest:
         at, end = 0, len(data)
         message = WatchRequest()
         while at < end:
@@ -946,7 +946,7 @@ class WatchCreateRequest(Message):
         range_end: bytes = b"",
         start_revision: int = 0,
         progress_notify: bool = False,
-        filters: "list[int] | None" = None,
+        filters: list[int] | None = None,
         prev_kv: bool = False,
         watch_id: int = 0,
         fragment: bool = False,
@@ -981,7 +981,7 @@ class WatchCreateRequest(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "WatchCreateRequest":
+    def decode(data: bytes) -> WatchCreateRequest:
         at, end = 0, len(data)
         message = WatchCreateRequest()
         while at < end:
@@ -1032,7 +1032,7 @@ class WatchCancelRequest(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "WatchCancelRequest":
+    def decode(data: bytes) -> WatchCancelRequest:
         at, end = 0, len(data)
         message = WatchCancelRequest()
         while at < end:
@@ -1052,7 +1052,7 @@ class WatchProgressRequest(Message):
         return 0
 
     @staticmethod
-    def decode(data: bytes) -> "WatchProgressRequest":
+    def decode(data: bytes) -> WatchProgressRequest:
         at, end = 0, len(data)
         message = WatchProgressRequest()
         while at < end:
@@ -1077,14 +1077,14 @@ class WatchResponse(Message):
 
     def __init__(
         self,
-        header: "ResponseHeader | None" = None,
+        header: ResponseHeader | None = None,
         watch_id: int = 0,
         created: bool = False,
         canceled: bool = False,
         compact_revision: int = 0,
         cancel_reason: str = "",
         fragment: bool = False,
-        events: "list[Event] | None" = None,
+        events: list[Event] | None = None,
     ) -> None:
         self.header = header
         self.watch_id = watch_id  # -1 for a rejected watch or a stream-wide progress notification
@@ -1116,7 +1116,7 @@ class WatchResponse(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "WatchResponse":
+    def decode(data: bytes) -> WatchResponse:
         at, end = 0, len(data)
         message = WatchResponse()
         while at < end:
@@ -1165,7 +1165,7 @@ class LeaseKeepAliveRequest(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "LeaseKeepAliveRequest":
+    def decode(data: bytes) -> LeaseKeepAliveRequest:
         at, end = 0, len(data)
         message = LeaseKeepAliveRequest()
         while at < end:
@@ -1181,7 +1181,7 @@ class LeaseKeepAliveRequest(Message):
 class LeaseKeepAliveResponse(Message):
     __slots__ = ("ID", "TTL", "header")
 
-    def __init__(self, header: "ResponseHeader | None" = None, ID: int = 0, TTL: int = 0) -> None:
+    def __init__(self, header: ResponseHeader | None = None, ID: int = 0, TTL: int = 0) -> None:
         self.header = header
         self.ID = ID
         self.TTL = TTL  # the new TTL in seconds, or 0 if the lease does not exist
@@ -1197,7 +1197,7 @@ class LeaseKeepAliveResponse(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "LeaseKeepAliveResponse":
+    def decode(data: bytes) -> LeaseKeepAliveResponse:
         at, end = 0, len(data)
         message = LeaseKeepAliveResponse()
         while at < end:
@@ -1227,7 +1227,7 @@ class LeaseStatus(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "LeaseStatus":
+    def decode(data: bytes) -> LeaseStatus:
         at, end = 0, len(data)
         message = LeaseStatus()
         while at < end:
@@ -1244,7 +1244,7 @@ class LeaseLeasesResponse(Message):
     __slots__ = ("header", "leases")
 
     def __init__(
-        self, header: "ResponseHeader | None" = None, leases: "list[LeaseStatus] | None" = None
+        self, header: ResponseHeader | None = None, leases: list[LeaseStatus] | None = None
     ) -> None:
         self.header = header
         self.leases = [] if leases is None else leases
@@ -1258,7 +1258,7 @@ class LeaseLeasesResponse(Message):
         return size
 
     @staticmethod
-    def decode(data: bytes) -> "LeaseLeasesResponse":
+    def decode(data: bytes) -> LeaseLeasesResponse:
         at, end = 0, len(data)
         message = LeaseLeasesResponse()
         while at < end:

@@ -7,9 +7,7 @@ backup comes next, and clients that are making progress come last.
 
 from collections.abc import Callable, Iterator
 from itertools import chain
-from typing import Final, TypeAlias, TypeVar
-
-T = TypeVar("T")
+from typing import Final, TypeAlias
 
 # How long a backup may delay writes. It is shorter than the request timeout, so that even a hung
 # storage fails no write, and the schedule simply tries again.
@@ -31,7 +29,7 @@ def must_give_way(seconds: float, *, is_stalled: bool) -> bool:
     return is_stalled or seconds >= PACING_SECONDS
 
 
-def with_cleanup(steps: Iterator[T], clean_up: Callable[[], object]) -> Iterator[T]:
+def with_cleanup[T](steps: Iterator[T], clean_up: Callable[[], object]) -> Iterator[T]:
     """Yield from `steps`, and call `clean_up` when they finish, fail or are abandoned.
 
     A compiled generator skips its `finally` block if it is abandoned, so compiled modules use this

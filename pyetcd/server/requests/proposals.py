@@ -25,7 +25,7 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from pyetcd.base.scheduler import Client, Scheduler
 from pyetcd.base.system import real_time as time
@@ -78,9 +78,6 @@ _PROPOSAL_BYTES: Final = 600
 _LAST_SWEEP: Final = 1 << 64
 
 ReadDone = Callable[[EtcdError | None], None]
-
-
-W = TypeVar("W", bound=Waiter)
 
 
 class DiskFull(RaftInternal):
@@ -493,6 +490,6 @@ def _client_has_left() -> RaftInternal:
     return RaftInternal("etcdserver: the client has left before a leader could execute the request")
 
 
-def _take_due(waiting: dict[int, W], sweep: int) -> list[W]:
+def _take_due[W: Waiter](waiting: dict[int, W], sweep: int) -> list[W]:
     due = [request_id for request_id, waiter in waiting.items() if waiter.last_sweep <= sweep]
     return [waiting.pop(request_id) for request_id in due]

@@ -94,9 +94,7 @@ class Guard:
         False means that the request has been rejected, or that its password is still being checked
         and `again` will be called if the password is correct.
         """
-        sessions: Sessions[Rights] = self.sessions
-        if self.checks_v3:
-            sessions = self._administrators
+        sessions = self._administrators if self.checks_v3 else self.sessions
         if not sessions.users.enabled:
             return True
         header = request.header(b"authorization")

@@ -15,7 +15,7 @@ import secrets
 from collections.abc import Callable
 from functools import partial
 from hashlib import blake2b
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from pyetcd.audit.log import AuditLog, Sender
 from pyetcd.audit.notices import INCORRECT_PASSWORD, UNKNOWN_USER, V2_LOGIN
@@ -38,10 +38,7 @@ class Rights(Protocol):
         """Whether the user has the root role, which permits everything."""
 
 
-A_co = TypeVar("A_co", bound=Rights, covariant=True)
-
-
-class Users(Protocol[A_co]):
+class Users[A: Rights](Protocol):
     """The users of either the v2 or the v3 API."""
 
     @property
@@ -55,11 +52,11 @@ class Users(Protocol[A_co]):
     def password_hash(self, user: str) -> str | None:
         """Return a user's password hash, or None if the user is unknown or has no password."""
 
-    def access_of(self, user: str) -> A_co:
+    def access_of(self, user: str) -> A:
         """Return the permissions of a user."""
 
 
-class Sessions(Generic[A_co]):
+class Sessions[A: Rights]:
     """The sessions of authenticated users, and the password checks in progress.
 
     Invariants:
@@ -67,21 +64,19 @@ class Sessions(Generic[A_co]):
       2. Every check has at least one request waiting for it.
     """
 
-    def __init__(self, users: Users[A_co], passwords: Passwords, audit: AuditLog) -> None:
+    def __init__(self, users: Users[A], passwords: Passwords, audit: AuditLog) -> None:
         self._audit = audit
         self.users = users
         self._passwords = passwords
         self._mac = blake2b(key=secrets.token_bytes(32), digest_size=32)
         # Keyed by the digest of the Authorization header, oldest first
-        self._sessions: dict[bytes, _Session[A_co]] = {}
+        self._sessions: dict[bytes, _Session[A]] = {}
         # The digests with the hosts that have logged in with them, oldest first
         self._hosts: dict[tuple[bytes, str], None] = {}
         # Checks in progress, keyed by (header digest, stored password hash)
         self._checks: dict[tuple[bytes, str], _Check] = {}
 
-    def access(
-        self, request: Request, header: bytes, again: Handler, refuse: Handler
-    ) -> A_co | None:
+    def access(self, request: Request, header: bytes, again: Handler, refuse: Handler) -> A | None:
         """Return the permissions of the sender, or None if the sender has no session.
 
         None means that `refuse` has been called, or that either `refuse` or `again` will be called
@@ -161,7 +156,7 @@ class Sessions(Generic[A_co]):
         self._audit.login(V2_LOGIN, sender, error)
 
 
-class _Session(Generic[A_co]):
+class _Session[A: Rights]:
     __slots__ = ("access", "name", "password_hash", "revision")
 
     def __init__(self, name: str, password_hash: str) -> None:
@@ -169,9 +164,9 @@ class _Session(Generic[A_co]):
         self.password_hash = password_hash
         # `users.revision` is never 0 while auth is enabled, so 0 forces a `renew` on first use.
         self.revision = 0
-        self.access: A_co
+        self.access: A
 
-    def renew(self, users: Users[A_co]) -> None:
+    def renew(self, users: Users[A]) -> None:
         self.access = users.access_of(self.name)
         self.revision = users.revision
 

@@ -8,7 +8,7 @@ import binascii
 import json
 import re
 from collections.abc import Callable, Generator, Iterator
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 import yaml
 
@@ -42,10 +42,9 @@ _MISTAKES: Final = {
     ASSIGNMENT: OTHER_FORMAT,
 }
 
-T = TypeVar("T")
 # A generator that computes a T incrementally. Each step handles one value and yields its size in
 # bytes.
-Steps: TypeAlias = Generator[int, None, T]
+type Steps[T] = Generator[int, None, T]
 
 
 class InvalidFile(ValueError):

@@ -6,7 +6,7 @@ applies all acknowledged changes and checks again.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from pyetcd.audit.log import Sender
 from pyetcd.base.scheduler import Work
@@ -29,8 +29,6 @@ from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.row import Touches, Unchecked
 from pyetcd.v3.services.tokens import Identity, Tokens
 from pyetcd.v3.transport.call import Call, UnaryMethod
-
-R = TypeVar("R", bound=Message)
 
 # The number of streams whose tokens are renewed per step
 STREAMS_PER_STEP: Final[StepSize] = 100
@@ -86,7 +84,7 @@ class Guard:
 
         return guarded
 
-    def admit(
+    def admit[R: Message](
         self,
         request: R,
         call: Call,
@@ -110,7 +108,7 @@ class Guard:
         else:
             method(request, call)
 
-    def admit_now(
+    def admit_now[R: Message](
         self,
         request: R,
         call: Call,

@@ -1,7 +1,7 @@
 """Divides large responses into parts, which are encoded as the client reads them."""
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from pyetcd.http.budget import LARGE_BYTES, ORDINARY_BYTES
 from pyetcd.protocol.messages import Message, Outer, Parts
@@ -20,8 +20,6 @@ from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.large_range import LargeRange
 from pyetcd.v3.store.ranges import PAGE_BYTES, size_of
 from pyetcd.v3.transport.call import Call
-
-T = TypeVar("T")
 
 # The paths to an operation's response within a transaction, as (field name, field number) pairs
 _OPERATION: Final = ("responses", 3)
@@ -73,7 +71,7 @@ def _showing(source: list[KeyValue] | LargeRange, parts: Parts) -> Parts:
     return parts
 
 
-def listing(
+def listing[T](
     name: str,
     first: Message,
     items: list[T],
@@ -86,7 +84,7 @@ def listing(
     return parts
 
 
-def paged_listing(
+def paged_listing[T](
     name: str,
     first: Message,
     pages: Iterable[list[T] | None],
@@ -106,7 +104,7 @@ def paged_listing(
     return Parts(name, draw)
 
 
-def _in_parts(
+def _in_parts[T](
     items: list[T], size: Callable[[T], int], make: Callable[[list[T]], Message]
 ) -> Iterator[Message | None]:
     """Yield the items in parts, and yield None at the end of each step."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from mypy_extensions import mypyc_attr
 
@@ -33,8 +33,6 @@ from pyetcd.v3.services.pagination import divided, whole_bytes
 from pyetcd.v3.services.slow_readers import pin_response
 from pyetcd.v3.services.tokens import Tokens
 from pyetcd.v3.transport.call import Call
-
-R = TypeVar("R", bound=Message)
 
 
 class _Header(ResponseHeader):
@@ -136,7 +134,7 @@ class Service:
         # The command may still be applied, so return an error that clients do not retry.
         return V3Error(UNAVAILABLE, result.cause)
 
-    def read(self, request: R, call: Call, respond: Callable[[R], Message]) -> None:
+    def read[R: Message](self, request: R, call: Call, respond: Callable[[R], Message]) -> None:
         """Send `respond(request)` once this member has applied all acknowledged writes.
 
         `respond` may raise V3Error.

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Generator, Iterator, Sequence
 from heapq import nlargest
-from typing import Final, TypeVar
+from typing import Final
 
 from pyetcd.base.step_size import StepSize
 from pyetcd.protocol.messages.top import FIGURES, TopRequest, TopResponse, TopRow
@@ -14,8 +14,6 @@ from pyetcd.v3.services.service import Context
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.services.watch import WatchService
 from pyetcd.v3.transport.call import Call
-
-K = TypeVar("K")
 
 DEFAULT_DEPTH: Final = 2
 # The maximum number of top-ranking rows that a response includes for each metric in `FIGURES`
@@ -95,7 +93,7 @@ def _add(totals: list[float], figures: Sequence[float]) -> None:
         totals[column] += amount
 
 
-def _leaders(totals: dict[K, list[float]]) -> Generator[None, None, list[K]]:
+def _leaders[K](totals: dict[K, list[float]]) -> Generator[None, None, list[K]]:
     """Return the top MAX_ROWS names for each metric, busiest first. Yields between steps."""
     leaders: dict[K, None] = {}
     for column in range(len(FIGURES)):

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator
 from heapq import merge, nlargest, nsmallest
 from itertools import chain, islice
 from operator import attrgetter
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 from pyetcd.base.scheduler import Steps
 from pyetcd.base.step_size import StepSize
@@ -179,14 +179,11 @@ def show_in_steps(
                 return
 
 
-T = TypeVar("T")
-
-
 def size_of(kv: KeyValue) -> int:
     return len(kv.key) + len(kv.value)
 
 
-class Recorded(Generic[T]):
+class Recorded[T]:
     """Caches the items of an iterator, so that they can be iterated again."""
 
     def __init__(self, source: Iterator[T]) -> None:
@@ -200,7 +197,7 @@ class Recorded(Generic[T]):
             yield item
 
 
-def in_pages(
+def in_pages[T](
     items: Iterable[T], size_of: Callable[[T], int], limit: int = PAGE_KEYS
 ) -> Iterator[list[T]]:
     """Yield the items in pages, each of which takes about 0.1 ms to process."""
@@ -216,7 +213,7 @@ def in_pages(
         yield page
 
 
-def sort_in_steps(
+def sort_in_steps[T](
     items: Iterable[T],
     key: Callable[[T], Any],
     size_of: Callable[[T], int],

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from pyetcd.client import AsyncClient, Compacted, Event, KeyValue, Unavailable
 from raft.sim import Unsafe
@@ -13,8 +13,6 @@ from scripts.sim.coordination.checks import Checks
 from scripts.sim.coordination.exclusion import NAMES
 from scripts.sim.coordination.machine import ClientMachine
 from scripts.sim.coordination.views import View
-
-T = TypeVar("T")
 
 _WAITS: Final = (0, 0.01, 0.1, 1, 30)
 # The pause after a poll that found nothing
@@ -125,7 +123,9 @@ class _Poller:
             return f"under wait_for({self._outer_seconds})"
         return f"with wait_seconds={self.wait_seconds}"
 
-    async def poll(self, items: AsyncIterator[T], goes_on: Callable[[], bool]) -> AsyncIterator[T]:
+    async def poll[T](
+        self, items: AsyncIterator[T], goes_on: Callable[[], bool]
+    ) -> AsyncIterator[T]:
         while goes_on():
             try:
                 item = await asyncio.wait_for(anext(items), self._outer_seconds)

@@ -7,12 +7,10 @@ from contextvars import Context
 from functools import partial
 from itertools import count
 from math import ceil, inf
-from typing import Any, Final, TypeVarTuple
+from typing import Any, Final
 
 from raft.sim import SECOND, World
 from scripts.sim.loop import running
-
-Ts = TypeVarTuple("Ts")
 
 # The duration of an iteration. If it were 0, a task that spins would stop the clock.
 _ITERATION_US: Final = 10
@@ -76,7 +74,7 @@ class ClientLoop(asyncio.AbstractEventLoop):
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def call_soon(
+    def call_soon[*Ts](
         self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
         handle = asyncio.Handle(callback, args, self, context)
@@ -85,7 +83,7 @@ class ClientLoop(asyncio.AbstractEventLoop):
 
     call_soon_threadsafe = call_soon
 
-    def call_later(
+    def call_later[*Ts](
         self,
         delay: float,
         callback: Callable[[*Ts], object],
@@ -94,7 +92,7 @@ class ClientLoop(asyncio.AbstractEventLoop):
     ) -> asyncio.TimerHandle:
         return self.call_at(self.time() + delay, callback, *args, context=context)
 
-    def call_at(
+    def call_at[*Ts](
         self,
         when: float,
         callback: Callable[[*Ts], object],

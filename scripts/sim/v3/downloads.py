@@ -6,7 +6,7 @@ Every download must be a prefix of the correct response, and must be complete if
 from functools import partial
 from hashlib import sha256
 from itertools import pairwise
-from typing import Final, TypeVar
+from typing import Final
 
 from pyetcd.protocol.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse, RangeStreamResponse
@@ -16,8 +16,6 @@ from scripts.sim.actor import Actor
 from scripts.sim.records.v3 import ALL, V3History
 from scripts.sim.v3.member_channel import MemberChannel
 from scripts.sim.v3.process import ClientProcess
-
-T = TypeVar("T")
 
 _DIGEST_BYTES: Final = 32
 
@@ -42,7 +40,7 @@ class V3Downloader(Actor):
         else:
             self._list(channel)
 
-    def _add(self, parts: list[T], part: T) -> None:
+    def _add[T](self, parts: list[T], part: T) -> None:
         """Append `part` to `parts`. The first part may also trigger a stall or a disconnect."""
         if not parts and self._random.random() < 0.5:
             self._process.disturb_within(2 * MILLISECOND)

@@ -9,7 +9,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from pyetcd.client import AsyncClient, ClientError, KeyValue
 from pyetcd.protocol.messages.rpc import PutRequest
@@ -22,8 +22,6 @@ BEACON_SECONDS: Final = 0.2
 POLL_SECONDS: Final = 0.05
 # The `wait_seconds` of the polling loops. With None, the caller cancels each wait instead.
 WAITS: Final = (0, 0.01, 0.1, 1, None)
-
-T = TypeVar("T")
 
 
 def _election(stage: Stage) -> str:
@@ -114,7 +112,7 @@ async def mapping(stage: Stage, client: AsyncClient, view: View, _: float | None
             await asyncio.sleep(POLL_SECONDS)
 
 
-async def _poll(stage: Stage, items: AsyncIterator[T], wait_seconds: float | None) -> T:
+async def _poll[T](stage: Stage, items: AsyncIterator[T], wait_seconds: float | None) -> T:
     """Return the next item, after any number of timeouts or cancellations."""
     while True:
         try:

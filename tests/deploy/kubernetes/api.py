@@ -5,7 +5,7 @@ import http.client
 import ssl
 import time
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import yaml
 
@@ -14,8 +14,6 @@ from tests.deploy.kubernetes.host import Host
 
 # Enough for the controllers to elect new leaders, on a busy machine.
 PATIENCE_SECONDS: Final = 240.0
-
-T = TypeVar("T")
 
 
 class Api:
@@ -59,7 +57,7 @@ class Api:
                 return versions
 
 
-def wait_for(question: Callable[[], T | None], what: str) -> T:
+def wait_for[T](question: Callable[[], T | None], what: str) -> T:
     """Ask once a second until the result is true, and return it."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while not (result := question()):

@@ -7,7 +7,6 @@ import random
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from pathlib import Path
-from typing import ParamSpec
 
 from raft import (
     ConfigChange,
@@ -233,10 +232,7 @@ class World:
         return sorted(path.name for path in (self.directory / "member" / "snap").iterdir())
 
 
-P = ParamSpec("P")
-
-
-def in_loop(test: Callable[P, Coroutine[None, None, None]]) -> Callable[P, None]:
+def in_loop[**P](test: Callable[P, Coroutine[None, None, None]]) -> Callable[P, None]:
     """Run a test in a `ShiftedLoop`."""
 
     @functools.wraps(test)

@@ -3,7 +3,7 @@
 import inspect
 import logging
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final
 
 from pyetcd.base.parsers.folder import as_folder
 from pyetcd.base.parsers.nesting import nest
@@ -18,8 +18,7 @@ from pyetcd.client.v3.wire import encoded
 
 log = logging.getLogger(__name__)
 
-Parsed = TypeVar("Parsed")
-Parse: TypeAlias = Callable[[dict[str, Any]], Parsed]
+type Parse[Parsed] = Callable[[dict[str, Any]], Parsed]
 
 _NOT_ASYNC: Final = "parse runs outside the event loop, so it cannot be a coroutine function"
 _MAX_NAMED_KEYS: Final = 10
@@ -35,7 +34,7 @@ class InvalidSettings(ClientError):
     _reason: Reason
 
 
-class LastGood(Generic[Parsed]):
+class LastGood[Parsed]:
     """The parsed settings. One thread at a time may call the methods, which block."""
 
     # Set together with `snapshot`

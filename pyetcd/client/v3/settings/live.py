@@ -5,7 +5,7 @@ import copy
 import os
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 from pyetcd.base.system import real_time as time
 from pyetcd.client import sandbox
@@ -23,13 +23,11 @@ from pyetcd.client.v3.settings.reporter import Reporter
 from pyetcd.client.v3.startup import START_SECONDS
 from pyetcd.client.v3.wire import Key, counted, decoded, encoded
 
-T = TypeVar("T")
-
 # How often reads check for a fork. That takes a system call, which costs far more than the clock.
 _FORK_CHECK_SECONDS: Final = 0.001
 
 
-class LiveSettings(Generic[T]):
+class LiveSettings[T]:
     """The last valid settings under a prefix, kept up to date until they are closed.
 
     Create them with `Client.settings` or `AsyncClient.settings`. Any thread can read them.
@@ -154,7 +152,7 @@ class LiveSettings(Generic[T]):
             raise copy.copy(rejection) from rejection.__cause__
 
 
-class AsyncSettings(LiveSettings[T]):
+class AsyncSettings[T](LiveSettings[T]):
     """The `LiveSettings` of an `AsyncClient`."""
 
     async def wait_for(self, revision: int = 0, *, wait_seconds: float | None = None) -> None:
@@ -181,7 +179,7 @@ class AsyncSettings(LiveSettings[T]):
             ) from None
 
 
-class BlockingSettings(LiveSettings[T]):
+class BlockingSettings[T](LiveSettings[T]):
     """The `LiveSettings` of a `Client`."""
 
     def wait_for(self, revision: int = 0, *, wait_seconds: float | None = None) -> None:

@@ -1,6 +1,7 @@
 """`Client` has the methods of `AsyncClient`, most of them generated."""
 
 import inspect
+import re
 from typing import Any
 from unittest.mock import Mock
 
@@ -23,11 +24,12 @@ def test_method_has_the_same_parameters_and_a_docstring_of_its_own(name: str) ->
         dict(inspect.signature(function).parameters) for function in (blocking, asynchronous)
     )
     assert [*ours] == [*theirs]
-    assert [parameter for parameter in ours if ours[parameter] != theirs[parameter]] == (
+    # As text, because each method has type parameters of its own.
+    assert [each for each in ours if str(ours[each]) != str(theirs[each])] == (
         ["function"] if name in ("stm", "run_as_leader", "run_every") else []
     )
     # Editors only see what the source defines.
-    assert f"def {name}(" in inspect.getsource(blocking)
+    assert re.search(rf"def {name}\b", inspect.getsource(blocking))
     assert (blocking.__doc__ != asynchronous.__doc__) == (name in DIFFERENT)
     assert not any(word in blocking.__doc__ for word in ("async", "await", "cancelled"))
 

@@ -48,7 +48,9 @@ def _send(method: str, url: str, body: bytes = b"", token: str = "") -> Any:
         reason = json.loads(answer.body)["message"]
     except ValueError, TypeError, KeyError:
         reason = next((status.phrase for status in HTTPStatus if status == answer.status), "")
-    raise HTTPError(url, answer.status, reason, Message(), None)
+    # Closed, because it would otherwise cause a ResourceWarning in the user's tests.
+    with HTTPError(url, answer.status, reason, Message(), None) as refusal:
+        raise refusal
 
 
 @cache

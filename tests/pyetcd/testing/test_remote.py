@@ -1,5 +1,7 @@
 """An external server is emptied after each test, so it is used only if it was empty before."""
 
+from urllib.error import HTTPError
+
 import pytest
 
 from pyetcd.testing import Server, gateway
@@ -48,6 +50,12 @@ def test_server_that_cannot_be_examined_is_not_taken_for_empty(etcd, monkeypatch
     etcd.client.put("k", "v")
     remote.close()
     assert etcd.client.get_value("k") == b"v"
+
+
+def test_refusal_causes_no_resource_warning(etcd):
+    with pytest.raises(HTTPError, match="404") as raised:
+        gateway.call(etcd.url, "no/such/method")
+    assert raised.value.closed
 
 
 @pytest.mark.slow

@@ -14,16 +14,13 @@ def warn_once() -> None:
     uwsgi = sys.modules.get("uwsgi")
     if uwsgi is None or not hasattr(uwsgi, "worker_id"):
         return
-    problems = []
-    if not uwsgi.has_threads:
-        problems.append("stops the client's thread between requests")
     # Without Python's fork handlers, a worker inherits the GIL from a thread that it does not have.
     if uwsgi.masterpid():
         will_fork = uwsgi.masterpid() == os.getpid()
     else:
         will_fork = uwsgi.worker_id() == 0 and uwsgi.numproc > 1
     if will_fork and "py-call-uwsgi-fork-hooks" not in uwsgi.opt:
-        problems.append("forks its workers while the client is running, which can hang them")
-    if problems:
-        text = "uWSGI %s; set the options enable-threads and lazy-apps"
-        log.warning(text, ", and ".join(problems))
+        log.warning(
+            "uWSGI forks its workers while the client is running, which can hang them;"
+            " set the options enable-threads and lazy-apps"
+        )

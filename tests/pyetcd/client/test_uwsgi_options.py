@@ -1,7 +1,6 @@
-"""The client in real uWSGI, whose plugin runs it on Debian's Python."""
+"""The client in real uWSGI."""
 
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -12,10 +11,9 @@ from urllib.request import urlopen
 
 import pytest
 
-import pyetcd
 from scripts.harness.processes import free_port, wait_for
 
-PLUGIN = Path("/usr/lib/uwsgi/plugins/python3_plugin.so")
+UWSGI = Path(sysconfig.get_path("scripts"), "pyuwsgi")
 SECONDS = 60
 APP = """
 import os
@@ -34,13 +32,7 @@ def application(environ, start):
     return [f"{config.value} {os.getpid()}".encode()]
 """
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(
-        not (shutil.which("uwsgi") and PLUGIN.exists()),
-        reason="needs Debian's uwsgi-plugin-python3",
-    ),
-]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -51,9 +43,8 @@ def uwsgi(etcd, tmp_path):
         etcd.client.put("app/greeting", "Hello")
         (tmp_path / "app.py").write_text(APP)
         log, address = tmp_path / "log", f"127.0.0.1:{free_port()}"
-        command = ["uwsgi", f"--plugin={PLUGIN}", f"--http-socket={address}", "--wsgi-file=app.py"]
-        paths = Path(pyetcd.__file__).parents[1], sysconfig.get_path("purelib")
-        command += ["--need-app", *(f"--pythonpath={path}" for path in paths), *options.split()]
+        command = [UWSGI, f"--http-socket={address}", "--wsgi-file=app.py", "--need-app"]
+        command += options.split()
         variables = os.environ | {"ETCDCTL_ENDPOINTS": etcd.url}
         with (
             log.open("w") as output,
@@ -83,7 +74,7 @@ def uwsgi(etcd, tmp_path):
     [
         ("--master --enable-threads", "forks its workers"),
         ("--processes=2 --enable-threads", "forks its workers"),
-        ("--master --lazy-apps", "between requests"),
+        ("--master --lazy-apps", ""),
         ("--enable-threads", ""),
         ("--master --enable-threads --py-call-uwsgi-fork-hooks", ""),
     ],
@@ -91,8 +82,6 @@ def uwsgi(etcd, tmp_path):
 def test_unsuitable_options_cause_one_warning(uwsgi, options, problem):
     with uwsgi(options) as (_, log):
         lines = log.read_text().splitlines()
-    if problem == "between requests" and "python threads support enabled" in lines:
-        problem = ""  # That is the default since uWSGI 2.0.27.
     warnings = [line for line in lines if "set the options enable-threads and lazy-apps" in line]
     assert [problem in warning for warning in warnings] == ([True] if problem else [])
 

@@ -75,7 +75,7 @@ Parts of the four commands
   test-slow          the slow tests
   test-wheel         the tests on the compiled modules
   test-pure          the tests without the C extensions of the dependencies
-  test-conda         the tests on the compiled modules, with the newest Python and dependencies
+  test-conda         the tests on the compiled modules, with conda-forge's Python and the newest dependencies
   test-imitated-mac  the quick tests with the limits of macOS, as root
   test-extended      what CI leaves out
   test-extended-suite  its part that runs the tests with the marker "extended"
@@ -209,9 +209,9 @@ endef
 test-wheel: $(WHEEL)
 	$(TEST_COMPILED)
 
-# The same on Python 3.14 of conda-forge. It is built for an old C library, so some names of `os` and
+# The same on conda-forge's Python. It is built for an old C library, so some names of `os` and
 # `socket` are missing. The Pythons that uv downloads lack the same names. The simulations run the
-# sources, and find what a new Python has removed or deprecated.
+# sources, and find what the newest dependencies have removed or deprecated.
 test-conda: $(CONDA_WHEEL)
 	$(TEST_COMPILED)
 	$(PYTEST_COMPILED) $(addprefix tests/pyetcd/v3/services/,test_coroutines.py test_tokens.py)

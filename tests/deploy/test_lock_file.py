@@ -33,7 +33,7 @@ def test_lock_file_has_only_exact_versions_and_no_index_address() -> None:
     assert [line for line in LINES if not re.fullmatch(r"[\w.-]+==[\w.]+( ; [^/]+)?", line)] == []
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14"])
+@pytest.mark.parametrize("python", ["3.15", "3.16"])
 @pytest.mark.parametrize("system", ["linux", "darwin"])
 def test_lock_file_covers_and_satisfies_pyproject(python: str, system: str) -> None:
     environment = {"python_version": python, "python_full_version": f"{python}.0"}

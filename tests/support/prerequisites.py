@@ -9,7 +9,6 @@ import pytest
 EXPECTED = (
     # These tests run in another step, on another build.
     "the simulation replaces parts of compiled classes",
-    "needs TCP_NOTSENT_LOWAT on Linux",
     # These programs take too long to install.
     "PyTorch is not installed",
     "needs pwsh",

@@ -81,10 +81,7 @@ def test_listener_serves_several_sockets(
     run(main())
 
 
-@pytest.mark.skipif(
-    sys.platform != "linux" or not hasattr(socket, "TCP_NOTSENT_LOWAT"),
-    reason="needs TCP_NOTSENT_LOWAT on Linux",
-)
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
 def test_kernel_queues_little_of_a_large_response_ahead_of_small_ones(
     run: Callable[[Awaitable[None]], None],
 ) -> None:
@@ -95,7 +92,8 @@ def test_kernel_queues_little_of_a_large_response_ahead_of_small_ones(
             with socket.create_connection(bound.getsockname()), bound.dup() as listening:
                 select.select([listening], [], [], 5)
                 with listening.accept()[0] as accepted:
-                    unsent = accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT)
+                    # TCP_NOTSENT_LOWAT, whose name some builds of Python lack
+                    unsent = accepted.getsockopt(socket.IPPROTO_TCP, 25)
         assert 0 < unsent <= 256 << 10
 
     run(main())

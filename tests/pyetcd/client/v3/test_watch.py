@@ -139,8 +139,8 @@ async def test_silence_is_measured_from_the_last_message(monkeypatch: pytest.Mon
 @pytest.mark.parametrize("is_eager", [False, True])
 @virtual
 async def test_unconsumed_watch_stops_reading_and_resumes_without_a_gap(is_eager: bool) -> None:
-    if is_eager:  # Python 3.11 has no eager tasks.
-        asyncio.get_running_loop().set_task_factory(getattr(asyncio, "eager_task_factory", None))
+    if is_eager:
+        asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
     revisions = range(5, 305)
     gateway = ScriptedGateway(CREATED, *(put("k", number, "x" * 10_000) for number in revisions))
     async with EventStream(gateway, KEYS, 5) as stream:

@@ -31,7 +31,9 @@ def interrupt_everywhere(action: Callable[[], object], check: Callable[[], objec
     for position in count():
         places = count()
 
-        def interrupt(frame, event, _argument, position=position, places=places):
+        def interrupt(frame, event, function, position=position, places=places):
+            if event == "c_return" and function.__name__ == "__enter__":
+                return  # Python handles no signal until the `with` block has begun.
             # No code can guard its own entry. The v3 client is saved by garbage collection there.
             is_unguarded = event == "call" and frame.f_code is Lock.__exit__.__code__
             if event in ("call", "c_return") and not is_unguarded and next(places) == position:

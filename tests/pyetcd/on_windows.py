@@ -44,7 +44,8 @@ def take_away() -> None:
     sys.modules |= dict.fromkeys(MODULES)  # type: ignore[arg-type]
     for owner, names in NAMES.items():
         for name in names.split():
-            delattr(owner, name)
+            if hasattr(owner, name):  # Builds for an old C library lack some already.
+                delattr(owner, name)
     sys.platform = "win32"
 
 

@@ -13,6 +13,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import threading
 from pathlib import Path
 
 STATE = Path("/run/service")
@@ -62,12 +63,24 @@ def launch(lines: list[tuple[str, str]]) -> subprocess.Popen[bytes]:
         return subprocess.Popen(command, env=environment(unit), stdout=log, stderr=log)
 
 
+def exit_pipe(process: subprocess.Popen[bytes]) -> int:
+    """Return a descriptor that becomes readable at the exit. Some builds lack `os.pidfd_open`."""
+    reading, writing = os.pipe()
+
+    def wait() -> None:
+        process.wait()
+        os.close(writing)
+
+    threading.Thread(target=wait).start()
+    return reading
+
+
 def run_once(lines: list[tuple[str, str]], stops: int) -> int:
     """Run the unit's command until it exits, and return its exit status."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
         notices.bind("\0notify")
         process = launch(lines)
-        exits = os.pidfd_open(process.pid)
+        exits = exit_pipe(process)
         publish(InvocationID=os.urandom(16).hex(), MainPID=process.pid)
         while select.select([notices, exits, stops], [], [])[0] == [notices]:
             notice = dict(re.findall(r"(\w+)=(.*)", notices.recv(4096).decode()))

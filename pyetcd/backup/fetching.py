@@ -4,7 +4,8 @@ The restore sees the complete listings, so it decides as it would with all files
 trial has fetched stays in the working directory for the restore itself. `ctl/apply_restore.py`
 describes the protocol.
 
-Machines with a release up to 1.8 are sent this file, so it uses only the standard library.
+Machines with a release up to 1.8 are sent this file, so it uses only the standard library, and
+must work on Python 3.11.
 """
 
 import base64
@@ -70,7 +71,7 @@ def _request(source: str, *request: object) -> bytes:
         try:
             _report("request", [source, *request])
             return zlib.decompress(sys.stdin.buffer.read(int(sys.stdin.buffer.readline())))
-        except OSError, ValueError, zlib.error:
+        except (OSError, ValueError, zlib.error):  # fmt: skip
             # The restore could mistake an exception for damage, and settle for older data.
             os._exit(1)
 

@@ -16,6 +16,8 @@
 #     --uninstall   remove the service, the program and the keys, but not the data or the backups
 set -eu
 umask 022
+# On some distributions, sudo does not search this directory, which may have a newer Python.
+PATH=$PATH:/usr/local/bin
 folder=$(dirname "$0")
 program=/opt/pyetcd
 releases=/opt/pyetcd-releases
@@ -242,28 +244,67 @@ install_packages() {
     fi
 }
 
-# find_python NAME...: sets `python` to the first one that is new enough, and that the member can run.
+# wheel_pythons PREFIX: prints the Pythons for which the wheels with this prefix were compiled.
+# shellcheck disable=SC2012
+wheel_pythons() {
+    ls "$source" | sed -n "s/.*$1.*-cp3\([0-9]*\)-cp3.*\.whl\$/python3.\1/p" | sort -u
+}
+
+# Prints the minor version of the oldest Python that `source` accepts, which is lower for an earlier
+# release. This must work with the python3 of any distribution.
+required_minor() {
+    python3 -I -c '
+import pathlib, re, sys, tarfile, zipfile
+
+def read(path):
+    if path.is_dir():
+        wheels = [*path.glob("pyetcd_server-*.whl")]
+        return read(wheels[0]) if wheels else (path / "pyproject.toml").read_bytes()
+    wanted = re.compile(r"([^/]*/)?(pyproject\.toml|METADATA)").fullmatch
+    if path.suffix in (".whl", ".zip"):
+        archive = zipfile.ZipFile(path)
+        return archive.read(min(filter(wanted, archive.namelist()), key=len))
+    archive = tarfile.open(path)
+    return archive.extractfile(min(filter(wanted, archive.getnames()), key=len)).read()
+
+print(int(re.search(rb"(?im)^requires-python\W+3\.(\d+)", read(pathlib.Path(sys.argv[1])))[1]))
+' "$source" 2>/dev/null || echo 15
+}
+
+# find_python MINOR NAME...: sets `python` to the first one that is at least 3.MINOR, and that the
+# member can run.
 find_python() {
+    check="import sys; sys.exit(sys.version_info < (3, $1))"
+    shift
     for candidate; do
         python=$(command -v "$candidate") &&
             # After an upgrade of the distribution, a link such as python3 leads to another version.
             python=$(realpath "$python") &&
-            runuser -u pyetcd -- "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null &&
+            runuser -u pyetcd -- "$python" -c "$check" 2>/dev/null &&
             return
     done
     return 1
 }
 
-# shellcheck disable=SC2012,SC2086 # The names are a list of words.
+# shellcheck disable=SC2086 # The names are a list of words.
 choose_python() {
-    # A compiled wheel works with only one version.
-    names=$(ls "$source" | sed -n 's/.*pyetcd_server-.*-cp3\([0-9]*\)-cp3.*\.whl$/python3.\1/p')
-    names=${names:-python3 python3.14 python3.13 python3.12 python3.11}
-    find_python $names && return
-    for package in $names; do
-        install_packages "$package" 2>/dev/null && find_python $names && return
-    done
-    fail "found none of $names in version 3.11 or newer; install one that all users can run"
+    # A compiled wheel works with only one version, even if it is that of a dependency.
+    names=$(wheel_pythons pyetcd_server-)
+    names=${names:-$(wheel_pythons '')}
+    if [ "$names" ]; then
+        minor=$(echo "$names" | sed 's/python3.//; q')
+        wanted="Python 3.$minor, for which the wheels were built,"
+    else
+        command -v python3 >/dev/null || install_packages python3 2>/dev/null || true
+        minor=$(required_minor)
+        # The oldest goes first, because an earlier release's dependencies may not support a newer one.
+        names="$(seq -f python3.%g "$minor" $((minor + 9))) python3"
+        wanted="Python 3.$minor or newer,"
+    fi
+    find_python "$minor" $names && return
+    install_packages "python3.$minor" 2>/dev/null && find_python "$minor" $names && return
+    fail "this release needs $wanted which this machine and its packages lack; install it so that" \
+        "all users can run python3.$minor, or pass the Linux archive from make archive instead"
 }
 
 # Installs what is missing to create an environment, and to compile pyetcd unless it comes as a wheel.
@@ -271,9 +312,9 @@ choose_python() {
 install_tools() {
     version=$("$python" -c 'import sys; print("python%d.%d" % sys.version_info[:2])')
     if command -v apt-get >/dev/null; then
-        with_pip=$version-venv compiler="gcc libc6-dev $version-dev"
+        with_pip=$version-venv with_headers=$version-dev compiler="gcc libc6-dev"
     else
-        with_pip=$version-pip compiler="gcc $version-devel"
+        with_pip=$version-pip with_headers=$version-devel compiler=gcc
     fi
     missing='' tools_megabytes=0 temporary_megabytes=50
     [ "$pip_wheel" ] || "$python" -I -c 'import ensurepip' 2>/dev/null || missing=$with_pip
@@ -281,6 +322,8 @@ install_tools() {
         headers=$("$python" -I -c 'import sysconfig; print(sysconfig.get_path("include"))')
         echo '#include <Python.h>' | gcc -E -I "$headers" - >/dev/null 2>&1 ||
             missing="$missing $compiler" tools_megabytes=400
+        # A Python from elsewhere brings its headers, and the distribution has no package for them.
+        [ -e "$headers/Python.h" ] || missing="$missing $with_headers" tools_megabytes=400
         temporary_megabytes=280
     fi
     require_space /usr $tools_megabytes "${TMPDIR:-/tmp}" $temporary_megabytes \

@@ -36,8 +36,11 @@ done > layers/fstab
 echo "$shared" | while read -r path; do mount -o remount,bind,ro "$path"; done
 mount -t tmpfs run /run
 mount --all --fstab layers/fstab
-mkdir -p /etc/systemd/system /usr/local/sbin /run/service
-cp {_STAND_INS}/environment {_STAND_INS}/python3 {_STAND_INS}/systemctl ../remote/* /usr/local/sbin
+mkdir -p /etc/systemd/system /usr/local/sbin /usr/local/include/python3.15 /run/service
+cp {_STAND_INS}/environment {_STAND_INS}/systemctl ../remote/* /usr/local/sbin
+cp {_STAND_INS}/python3 /usr/local/sbin/python3.15
+ln -sf python3.15 /usr/local/sbin/python3
+touch /usr/local/include/python3.15/Python.h
 cp ../hosts ../sources /etc
 touch journal.txt
 ln -s "$PWD/journal.txt" /var/log

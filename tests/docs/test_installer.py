@@ -76,6 +76,19 @@ class Installer:
     def version(self) -> str:
         return self.run("/opt/pyetcd/bin/pyetcd --version").split()[-1]
 
+    def provide_pythons(self, *minors: int) -> None:
+        """Leave the machine with only these versions, of which the first is also python3."""
+        self.run(f"""\
+cd /usr/local/sbin
+[ -e stand-in ] || cp python3.15 stand-in
+for minor in $(seq 11 24); do ln -sf /bin/false python3.$minor; done
+for minor in {" ".join(map(str, minors))}; do install stand-in python3.$minor; done
+ln -sf python3.{minors[0]} python3""")
+
+    def python(self) -> str:
+        """Return the name of the Python that has created the latest environment."""
+        return self.run("grep 'm venv' /var/log/installers.txt").split()[-3]
+
     def check_permissions(self) -> None:
         """Check that only root can change a file, and that the member reads only its secrets."""
         assert self.run("find /etc/pyetcd* /opt/pyetcd* ! -type l -perm /022") == ""
@@ -211,9 +224,9 @@ def test_only_compiling_needs_much_memory(installer: Installer) -> None:
 
 
 def test_environment_does_not_depend_on_the_link_python3(installer: Installer) -> None:
-    installer.run("cd /usr/local/sbin; cp python3 python3.11; ln -sf python3.11 python3")
+    installer.provide_pythons(99)
     installer.install("--prepare first.tar")
-    assert "python3.11 -m venv" in installer.run("cat /var/log/installers.txt")
+    assert installer.python() == "python3.99"
 
 
 def test_source_must_match_the_checksum_beside_it(installer: Installer) -> None:
@@ -269,30 +282,90 @@ def test_member_can_write_to_its_directories(installer: Installer) -> None:
     assert 'ReadWritePaths="-/var/100%%"' in installer.run(f"cat {UNIT}.d/backups.conf")
 
 
+def packages(home: Path, name: str, minor: int) -> list[str]:
+    """Write a release that needs Python 3.MINOR in each form, and return their names."""
+    clone, wheels = home / name, home / f"{name}-wheels"
+    for folder, required in ((clone / "raft", 9), (clone, minor)):
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / "pyproject.toml").write_text(f'[project]\nrequires-python = ">=3.{required}"\n')
+    wheels.mkdir()
+    wheel = wheels / "pyetcd_server-1-py3-none-any.whl"
+    with zipfile.ZipFile(wheel, "w") as archive:
+        archive.writestr("pyetcd_server-1.dist-info/METADATA", f"Requires-Python: >=3.{minor}\n")
+    (wheels / "cryptography-1-cp39-abi3-linux.whl").write_text(name)
+    # Unlike a source distribution or a download, `git archive` adds no directory.
+    archives = (
+        shutil.make_archive(str(clone), "gztar", home, name),
+        shutil.make_archive(str(clone), "zip", home, name),
+        shutil.make_archive(str(clone), "tar", clone),
+    )
+    return [str(path) for path in (clone, wheels, wheel, *archives)]
+
+
+def test_release_is_refused_before_any_change_unless_its_python_is_there(
+    installer: Installer,
+) -> None:
+    installer.provide_pythons(11, 14)
+    for source in packages(installer.home, "new", 15):
+        output = installer.refusal(source)
+        assert "needs Python 3.15 or newer" in output
+        assert "all users can run python3.15, or pass the Linux archive" in output
+    assert installer.run("ls /opt/pyetcd-releases; test ! -e /etc/pyetcd") == ""
+    assert "gcc" not in installer.run("cat /var/log/installers.txt")
+
+
+@pytest.mark.parametrize("minors", [(11,), (15, 11)])
+def test_earlier_release_is_built_with_its_older_python(
+    installer: Installer, minors: tuple[int, ...]
+) -> None:
+    installer.provide_pythons(*minors)
+    for source in packages(installer.home, "old", 11):
+        assert "built" in installer.install(f"--prepare {source}; rm -r /opt/pyetcd-releases")
+        assert installer.python() == "python3.11"
+
+
+def test_compiled_wheels_determine_the_python(installer: Installer) -> None:
+    installer.provide_pythons(15, 11, 12)
+    installer.run("mkdir wheels; echo 1 > wheels/pyetcd_server-1-py3-none-any.whl")
+    for name, minor in (("msgpack", 12), ("pyetcd_server", 11)):
+        installer.run(f"echo 1 > wheels/{name}-1-cp3{minor}-cp3{minor}-linux.whl")
+        installer.install("--prepare wheels")
+        assert installer.python() == f"python3.{minor}"
+    installer.provide_pythons(15, 12)
+    installer.run("rm -r /opt/pyetcd-releases")
+    assert "needs Python 3.11, for which the wheels" in installer.refusal("wheels")
+
+
+def test_python_from_elsewhere_is_found_and_needs_only_a_compiler(installer: Installer) -> None:
+    installer.provide_pythons(11, 15)
+    installer.run("cd /usr/local/sbin; mv python3.15 ../bin; ln -sf /bin/false gcc")
+    # This is the path that sudo has on RHEL, after the stand-ins.
+    path = "/usr/local/sbin:/sbin:/bin:/usr/sbin:/usr/bin"
+    installer.run(f"PATH={path} sh cluster/a/install.sh --prepare first.tar")
+    assert "gcc libc6-dev\npython3.15 -m venv\n" in installer.run("cat /var/log/installers.txt")
+
+
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    ("manager", "packages"),
-    [("apt-get", "gcc libc6-dev python3.11-dev"), ("dnf", "gcc python3.11-devel")],
+    ("manager", "tools"),
+    [("apt-get", "gcc libc6-dev python3.15-dev"), ("dnf", "gcc python3.15-devel")],
 )
 def test_suitable_python_and_a_compiler_are_installed(
-    installer: Installer, manager: str, packages: str
+    installer: Installer, manager: str, tools: str
 ) -> None:
+    installer.provide_pythons(12)
     installer.run(f"""\
 cd /usr/local/sbin
-mv python3 /var/python3.12
-ln -s /bin/false python3
 ln -sf /bin/false gcc
-rm -f apt-get dnf /usr/bin/apt-get /usr/bin/dnf
-for old in 3.11 3.12 3.13 3.14; do ln -s /bin/false python$old; done
+rm -f apt-get dnf /usr/bin/apt-get /usr/bin/dnf ../include/python3.15/Python.h
 cat > {manager} <<'END'
 #!/bin/sh
 echo "$*" >> /var/log/installers.txt
-case $* in *python3.1[34]) exit 1 ;; *python3.12) ln -sf /var/python3.12 /usr/local/sbin ;; esac
+case $* in *python3.15) install /usr/local/sbin/stand-in /usr/local/sbin/python3.15 ;; esac
 END
 chmod +x {manager}""")
     installer.install("--prepare first.tar")
-    log = installer.run("cat /var/log/installers.txt")
-    assert f"{packages}\npython3.12 -m venv\n" in log
+    assert f"{tools}\npython3.15 -m venv\n" in installer.run("cat /var/log/installers.txt")
 
 
 @pytest.mark.parametrize("kind", [pytest.param("archive", marks=pytest.mark.extended), "wheels"])

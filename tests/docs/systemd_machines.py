@@ -62,8 +62,8 @@ class SystemdMachines(Machines):
 
     def __init__(self, network: Network, directory: Path, hosts: dict[str, str]) -> None:
         ssh, scp = shutil.which("ssh"), shutil.which("scp")
-        if not (ssh and scp and shutil.which("debootstrap")):
-            pytest.skip("needs debootstrap and openssh-client")
+        if not (ssh and scp and shutil.which("debootstrap") and shutil.which("micromamba")):
+            pytest.skip("needs debootstrap, micromamba and openssh-client")
         parent = _own_cgroup() or pytest.skip("needs version 2 of cgroups")
         image.provide_system()
         super().__init__(network, directory, hosts)

@@ -20,9 +20,10 @@ from tests.docs.checks import (
     steal,
     without_downtime,
 )
-from tests.docs.machines import Machines, on_both, on_systemd
+from tests.docs.machines import MAIN_PID, Machines, on_both, on_systemd
 from tests.docs.manual import check_samples, commands, replace_once, sections
 from tests.docs.stand_in_machines import release
+from tests.docs.systemd_image import NEW_PYTHON, NEW_PYTHON_LINK
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(1500)]
 
@@ -127,6 +128,35 @@ def test_folder_and_machines_of_the_previous_release_allow_every_task_after_an_u
 
 
 @on_systemd
+def test_upgrade_without_the_new_python_changes_no_member_and_rollback_does_not_need_it(
+    admin: Administrator, machines: Machines
+) -> None:
+    def pythons() -> set[str]:
+        return {*admin.everywhere(f"basename $(readlink /proc/{MAIN_PID}/exe)")}
+
+    old, new = machines.program(OLD), machines.program()
+    admin.deploy(old, commit=OLD)
+    admin.everywhere(f"rm {NEW_PYTHON_LINK}")
+    before = processes(admin)
+    output = admin.refusal(f"pyetcd apply --source {new}")
+    assert "all users can run python3.15, or pass the Linux archive" in output
+    assert processes(admin) == before
+    check_release(admin, old)
+    admin.everywhere(f"ln -s {NEW_PYTHON} {NEW_PYTHON_LINK}")
+    switch(admin, new)
+    assert pythons() == {"python3.15"}
+    # Without the build that they have kept, the machines need to choose a Python again.
+    admin.everywhere(f"rm {NEW_PYTHON_LINK}; rm -r $(cat /etc/pyetcd/previous-program)")
+    assert switch(admin, old).count("built pyetcd") == 3
+    assert pythons() == {"python3.11"}
+    machines.boot("10.0.0.4")
+    admin.on("10.0.0.4", f"rm {NEW_PYTHON_LINK}")
+    admin.run("pyetcd init rebuild-folder 10.0.0.1")
+    admin.run("pyetcd init add node4=10.0.0.4; pyetcd init remove node1; pyetcd apply")
+    check_release(admin, old)
+
+
+@on_systemd
 def test_archive_is_deployed_replaced_and_restored_without_python(
     admin: Administrator, machines: Machines, tmp_path: Path
 ) -> None:
@@ -138,7 +168,7 @@ def test_archive_is_deployed_replaced_and_restored_without_python(
     (root / "NEWS").touch()
     machines.boot(*HOSTS[1:])
     for host in HOSTS:
-        admin.on(host, "rm -r /usr/bin/python3* /usr/lib/python3*")
+        admin.on(host, "rm -r /usr/bin/python3* /usr/lib/python3* /usr/local/bin/python3*")
     admin.deploy(first)
     switch(admin, pack(root, unpacked))
     restore_earlier_time(admin)

@@ -108,6 +108,16 @@ def test_clients_and_backups_trust_the_cas_of_the_machine(root: BareRoot, tmp_pa
         assert "(404)" in root.run("bin/python", "-Ic", s3, status=1)
 
 
+def test_backups_trust_a_directory_of_cas(root: BareRoot) -> None:
+    root.outside("/cas/0123abcd.0").write_text("a certificate")
+    # This root has no /proc, so read the descriptor that the path names.
+    program = """if True:
+        import certifi, os
+        os.environ["SSL_CERT_DIR"] = "/cas"
+        print(os.pread(int(os.path.basename(certifi.where())), 100, 0))"""
+    assert "a certificate" in root.run("bin/python", "-Ic", program)
+
+
 def test_every_module_of_the_server_and_the_commands_can_be_imported(root: BareRoot) -> None:
     program = """if True:
         import importlib, pkgutil, pyetcd

@@ -14,7 +14,7 @@ from scripts.archive.licences import add_licences
 from scripts.archive.packing import pack
 
 # DECISIONS.md explains the choice.
-_PYTHON_VERSION: Final = "3.12"
+_PYTHON_VERSION: Final = "3.15"
 _WORK: Final = contents.SOURCES / "build" / "archive"
 _TOOLS: Final = ("micromamba", "gcc", "readelf", "strip", "tar")
 

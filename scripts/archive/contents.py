@@ -30,11 +30,13 @@ def run(*command: str | Path) -> None:
 
 def create_environment(environment: Path, python_version: str) -> None:
     """Install conda-forge's newest build of a Python version."""
+    # The free-threaded builds, whose names end in "t", cannot load the same wheels.
+    python = f"python={python_version}.*=*_cp{python_version.replace('.', '')}"
     run(
         *("env", f"CONDA_OVERRIDE_GLIBC=2.{GLIBC_MINOR}", "micromamba", "create", "--quiet"),
         *("--yes", f"--prefix={environment}", f"--relocate-prefix={_BUILT_IN_PREFIX}", "--no-pyc"),
         *("--override-channels", "--channel=conda-forge"),
-        *(f"python={python_version}", "python-gil", "pip", "libstdcxx", "patchelf"),
+        *(python, "pip", "libstdcxx", "patchelf"),
     )
 
 

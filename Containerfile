@@ -1,8 +1,8 @@
 # podman build -f Containerfile -t pyetcd .
 # podman run -p 127.0.0.1:2379:2379 -v pyetcd:/var/lib/pyetcd pyetcd
 
-FROM debian:trixie-slim AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev python3-dev python3-venv
+FROM python:3.15-slim-trixie AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
 COPY pyproject.toml setup.py README.md LICENSE /source/
 COPY scripts/compiler /source/scripts/compiler
 COPY raft /source/raft
@@ -10,9 +10,10 @@ COPY pyetcd /source/pyetcd
 RUN python3 -m venv /opt/pyetcd && PYETCD_COMPILE=1 PYETCD_AS_ETCD=1 /opt/pyetcd/bin/pip install --no-cache-dir \
     --constraint /source/pyetcd/deployment/constraints.txt '/source[s3]'
 
-FROM debian:trixie-slim
-RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates python3 && rm -rf /var/lib/apt/lists/* \
-    && groupadd --system --gid 999 pyetcd && useradd --system --uid 999 --gid 999 pyetcd
+FROM python:3.15-slim-trixie
+# The base has no bytecode, and our user cannot write any, so each command would compile the modules that it imports.
+RUN python3 -m compileall -q /usr/local/lib/python3.15
+RUN groupadd --system --gid 999 pyetcd && useradd --system --uid 999 --gid 999 pyetcd
 # A new volume gets the owner and mode of the image's directory. These are the usual places for etcd's, and a user that is
 # assigned by number is in group 0.
 RUN install --directory --owner=pyetcd --group=0 --mode=775 \

@@ -16,8 +16,8 @@ pytestmark = [
     pytest.mark.extended,
     pytest.mark.timeout(2400),
     pytest.mark.skipif(
-        shutil.which("debootstrap") is None or os.geteuid() != 0,
-        reason="needs root and debootstrap",
+        not all(map(shutil.which, ("debootstrap", "micromamba"))) or os.geteuid() != 0,
+        reason="needs root, debootstrap and micromamba",
     ),
 ]
 

@@ -11,11 +11,19 @@ from scripts.harness.building import run, stage
 from scripts.harness.releases import ROOT
 from tests.deploy.containers.docker import BITNAMI_IMAGE, ETCD_IMAGE, IMAGE, OLD_IMAGE, docker
 from tests.deploy.containers.engine import HOST_NETWORK, private_engine
-from tests.deploy.containers.systems import BASE, CACHE, build_tools
+from tests.deploy.containers.systems import BASE, CACHE, PYTHON, build_python, build_tools
 
-BASE_IMAGE: Final = "debian:trixie-slim"
 ETCD_PROGRAMS: Final = ROOT / "build" / "etcd" / "bin"
 
+# The base of earlier releases, and that of the Containerfile
+_DEBIAN_IMAGE: Final = "debian:trixie-slim"
+_PYTHON_IMAGE: Final = "python:3.15-slim-trixie"
+# Like the official image, this has Python in /usr/local, without bytecode. It is conda-forge's
+# build, whose own libraries must not replace Debian's in other programs.
+_PYTHON_IMITATION: Final = f"""FROM {_DEBIAN_IMAGE}
+    COPY . /usr/local
+    RUN find /usr/local -name '*.pyc' -delete && rm /etc/ld.so.conf.d/libc.conf
+    CMD ["python3"]"""
 # The last release whose image had another layout
 _OLD_COMMIT: Final = "ad28bd73"
 _GO_MODULE: Final = "github.com/testcontainers/testcontainers-go/modules/etcd@v0.40.0"
@@ -31,12 +39,15 @@ _STAND_INS: Final = {
 
 @contextmanager
 def private_builder() -> Iterator[None]:
-    """Run a private engine that has the base image, and can download packages."""
+    """Run a private engine that has imitations of the base images, and can download packages."""
     build_tools()
     with private_engine(HOST_NETWORK):
-        if not docker(f"images --quiet {BASE_IMAGE}"):
+        if not docker(f"images --quiet {_DEBIAN_IMAGE}"):
             path = "ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin"
-            docker(f"import --change='{path}' '{BASE}' {BASE_IMAGE}")
+            docker(f"import --change='{path}' '{BASE}' {_DEBIAN_IMAGE}")
+        if not docker(f"images --quiet {_PYTHON_IMAGE}"):
+            build_python()
+            build_image(_PYTHON_IMAGE, _PYTHON_IMITATION, PYTHON)
         yield
 
 
@@ -44,7 +55,7 @@ def build_images(*, is_compiled: bool) -> None:
     build_commit(IMAGE, "HEAD", is_compiled=is_compiled)
     build_commit(OLD_IMAGE, _OLD_COMMIT, is_compiled=False)
     for name, lines in _STAND_INS.items():
-        text = f'FROM {BASE_IMAGE}\nCOPY etcd etcdctl /usr/local/bin/\n{lines}\nCMD ["etcd"]'
+        text = f'FROM {_DEBIAN_IMAGE}\nCOPY etcd etcdctl /usr/local/bin/\n{lines}\nCMD ["etcd"]'
         build_image(name, text, ETCD_PROGRAMS.resolve())
 
 

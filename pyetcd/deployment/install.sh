@@ -293,18 +293,18 @@ choose_python() {
     names=${names:-$(wheel_pythons '')}
     if [ "$names" ]; then
         minor=$(echo "$names" | sed 's/python3.//; q')
-        wanted="Python 3.$minor, for which the wheels were built,"
+        wanted="these wheels need Python 3.$minor"
     else
         command -v python3 >/dev/null || install_packages python3 2>/dev/null || true
         minor=$(required_minor)
         # The oldest goes first, because an earlier release's dependencies may not support a newer one.
         names="$(seq -f python3.%g "$minor" $((minor + 9))) python3"
-        wanted="Python 3.$minor or newer,"
+        wanted="this release needs Python 3.$minor or newer"
     fi
     find_python "$minor" $names && return
     install_packages "python3.$minor" 2>/dev/null && find_python "$minor" $names && return
-    fail "this release needs $wanted which this machine and its packages lack; install it so that" \
-        "all users can run python3.$minor, or pass the Linux archive from make archive instead"
+    fail "$wanted, which this machine and its packages lack; install it so that all users can" \
+        "run python3.$minor, or pass the Linux archive from make archive instead"
 }
 
 # Installs what is missing to create an environment, and to compile pyetcd unless it comes as a wheel.

@@ -333,7 +333,7 @@ def test_compiled_wheels_determine_the_python(installer: Installer) -> None:
         assert installer.python() == f"python3.{minor}"
     installer.provide_pythons(15, 12)
     installer.run("rm -r /opt/pyetcd-releases")
-    assert "needs Python 3.11, for which the wheels" in installer.refusal("wheels")
+    assert "these wheels need Python 3.11" in installer.refusal("wheels")
 
 
 def test_python_from_elsewhere_is_found_and_needs_only_a_compiler(installer: Installer) -> None:

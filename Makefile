@@ -547,7 +547,7 @@ etcd: $(NEWEST_ETCD)
 # `go install` rejects etcd's modules, so they are built as dependencies of an empty one.
 $(NEWEST_ETCD):
 	mkdir -p $(@D) && echo 'module etcd' >$(@D)/go.mod
-	go -C $(@D) get $(foreach name,server etcdctl etcdutl,go.etcd.io/etcd/$(name)/v3@v3.7.4)
+	go -C $(@D) get $(foreach name,server etcdctl etcdutl,go.etcd.io/etcd/$(name)/v3@v3.7.5)
 	go -C $(@D) build -buildvcs=false -o bin/ $(foreach name,server etcdctl etcdutl,go.etcd.io/etcd/$(name)/v3)
 	mv $(@D)/bin/server $(@D)/bin/etcd
 	touch $@
@@ -579,13 +579,13 @@ build/drivers/%/installed.stamp: $(DRIVER_SOURCES)/%.txt
 
 build/drivers/node/installed.stamp: $(wildcard $(DRIVER_SOURCES)/node/*.js*)
 	mkdir -p $(@D) && cp $^ $(@D)
-	cd $(@D) && npm ci --loglevel=error --ignore-scripts --no-audit --no-fund
+	cd $(@D) && npm ci --engine-strict --loglevel=error --ignore-scripts --no-audit --no-fund
 	touch $@
 
 build/drivers/java/installed.stamp: $(addprefix $(DRIVER_SOURCES)/java/,pom.xml Driver.java)
 	rm -rf $(@D) && mkdir -p $(@D) && cp $^ $(@D)
-	cd $(@D) && mvn --quiet --batch-mode dependency:copy-dependencies -DoutputDirectory=.
-	cd $(@D) && javac -cp '*' Driver.java && jar --create --file driver.jar *.class
+	cd $(@D) && mvn --quiet --batch-mode validate dependency:copy-dependencies -DoutputDirectory=.
+	cd $(@D) && javac --release 25 -cp '*' Driver.java && jar --create --file driver.jar *.class
 	touch $@
 
 $(NODE):

@@ -1,4 +1,4 @@
-"""Builds the Linux archive, which needs nothing on a machine but glibc and a shell.
+"""Builds the Linux archive, which needs nothing on a machine but glibc, a shell and /proc.
 
 PLATFORM              the architecture; `install.sh` recognizes an archive by this first entry
 pyetcd, etcdctl, ...  copies of `launcher.sh`

@@ -1,4 +1,4 @@
-"""The Linux archive runs unprivileged and read-only, in a root with only glibc and a shell."""
+"""The Linux archive runs unprivileged and read-only, in a root with only glibc, sh and /proc."""
 
 import os
 import re
@@ -39,6 +39,7 @@ class BareRoot:
         # An ordinary file stands in for the device.
         self.outside("/dev/null").touch()
         self.outside("/dev/null").chmod(0o666)
+        self.outside("/proc").mkdir()
         self.outside(HOME).mkdir()
         unpack = ["tar", "-xzf", ARCHIVE, "--strip-components=1", "-C", self.outside(HOME)]
         subprocess.run(unpack, check=True)
@@ -56,7 +57,9 @@ class BareRoot:
 
     def command(self, name: str) -> list[str]:
         chroot = [shutil.which("chroot"), "--userspec=65534:65534", str(self.path)]
-        return ["env", "-i", *MISLEADING, *chroot, f"{HOME}/{name}"]
+        # The loader reads /proc/self/exe to find the library that the interpreter needs in `lib`.
+        with_proc = ["unshare", "--mount", f"--mount-proc={self.outside('/proc')}"]
+        return [*with_proc, "env", "-i", *MISLEADING, *chroot, f"{HOME}/{name}"]
 
     def run(self, name: str, *arguments: str, status: int = 0) -> str:
         command = [*self.command(name), *arguments]
@@ -110,11 +113,10 @@ def test_clients_and_backups_trust_the_cas_of_the_machine(root: BareRoot, tmp_pa
 
 def test_backups_trust_a_directory_of_cas(root: BareRoot) -> None:
     root.outside("/cas/0123abcd.0").write_text("a certificate")
-    # This root has no /proc, so read the descriptor that the path names.
     program = """if True:
         import certifi, os
         os.environ["SSL_CERT_DIR"] = "/cas"
-        print(os.pread(int(os.path.basename(certifi.where())), 100, 0))"""
+        print(open(certifi.where()).read())"""
     assert "a certificate" in root.run("bin/python", "-Ic", program)
 
 

@@ -20,8 +20,13 @@ _SERVER: Final = _WINE.with_name("wineserver")
 _PRELOADER: Final = _WINE.with_name("wine64-preloader")
 _HOME: Final = ROOT / "build/wine"
 _PYTHON: Final = _HOME / "python"
-# Python 3.12 calls two functions that Wine 8 lacks: VariantToString and CopyFile2.
-_VERSION: Final = "3.11"
+# Not every copy of conda-forge has 3.15 for Windows, so 3.14 is accepted in its place.
+_REQUIREMENT: Final = "python>=3.14,<3.16"
+# Wine 8 lacks VariantToString, which `_wmi` calls, and CopyFile2. Python also works without both.
+_SITE: Final = """import sys, _winapi
+sys.modules["_wmi"] = None
+del _winapi.CopyFile2
+"""
 _ENVIRONMENT: Final = {
     "WINEPATH": f"Z:{_PYTHON}/Library/bin",
     "WINEDEBUG": "-all",
@@ -50,7 +55,7 @@ def session() -> Iterator[None]:
     try:
         # Wine's services inherit the output of the first program, and would keep a pipe open.
         with (_HOME / "boot.log").open("wb") as log:
-            command = [_WINE, "cmd", "/c", "exit"]
+            command = _WINE, "cmd", "/c", "exit"
             subprocess.run(command, env=_ENVIRONMENT, stdout=log, stderr=log, check=True)
         yield
     finally:
@@ -81,20 +86,22 @@ def install_python(tools: list[str]) -> None:
     """Install Python with pyetcd's dependencies and `tools`, unless they are already there."""
     # This machine's pip is much faster, but evaluates markers for Linux.
     packages = [each for each in DEPENDENCIES if not each.startswith("uvloop")]
-    packages += ["colorama", "pip==24.0", *tools]
-    wanted, stamp = {*packages, *LOCK.read_text().splitlines()}, _PYTHON / "installed.txt"
+    packages += ["colorama", *tools]
+    wanted, stamp = (
+        {_REQUIREMENT, *packages, *LOCK.read_text().splitlines()},
+        _PYTHON / "installed.txt",
+    )
     if stamp.exists() and wanted <= set(stamp.read_text().splitlines()):
         return
     shutil.rmtree(_PYTHON, ignore_errors=True)
     create = ["micromamba", "create", "--quiet", "--yes", "--platform=win-64"]
-    create += [f"--prefix={_PYTHON}", "--channel=conda-forge", f"python={_VERSION}"]
+    create += [f"--prefix={_PYTHON}", "--channel=conda-forge", _REQUIREMENT]
     subprocess.run(create, check=True)
-    # micromamba installs pip in the layout of Unix, whose `lib` Wine would mistake for `Lib`.
-    shutil.rmtree(_PYTHON / "lib", ignore_errors=True)
     (_PYTHON / "bcryptprimitives.dll").write_bytes(_random_library())
-    options = ["--platform=win_amd64", f"--python-version={_VERSION}", "--only-binary=:all:"]
+    options = ["--platform=win_amd64", f"--python-version={_version()}", "--only-binary=:all:"]
     options += ["--no-compile", f"--constraint={LOCK}", f"--target={_PYTHON}/Lib/site-packages"]
     pip(sys.executable, "install", *options, *packages)
+    (_PYTHON / "Lib/site-packages/sitecustomize.py").write_text(_SITE)
     stamp.write_text("\n".join(sorted(wanted)))
 
 
@@ -113,8 +120,17 @@ def install_pyetcd() -> None:
                 shutil.rmtree(installed)
         (wheel,) = Path(folder).glob("*.whl")
         options = ["--quiet", "--no-index", "--no-compile", "--no-warn-script-location"]
+        if _version() == "3.14":
+            print("warning: testing on Python 3.14, because conda-forge offers no 3.15 for Windows")
+            options.append("--ignore-requires-python")
         if python("-P", "-m", "pip", "install", *options, f"Z:{wheel}"):
             sys.exit("pip could not install the wheel under Wine")
+
+
+def _version() -> str:
+    """Return the version of the installed Python, such as 3.15."""
+    (library,) = _PYTHON.glob("python3??.dll")
+    return f"3.{library.stem[-2:]}"
 
 
 def _random_library() -> bytes:

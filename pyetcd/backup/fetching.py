@@ -71,7 +71,7 @@ def _request(source: str, *request: object) -> bytes:
         try:
             _report("request", [source, *request])
             return zlib.decompress(sys.stdin.buffer.read(int(sys.stdin.buffer.readline())))
-        except (OSError, ValueError, zlib.error):  # fmt: skip
+        except (OSError, ValueError, zlib.error):
             # The restore could mistake an exception for damage, and settle for older data.
             os._exit(1)
 

@@ -5,6 +5,7 @@ depend on how the host program is started. Modules compiled with mypyc always ke
 """
 
 import logging
+import os
 import sys
 from collections.abc import Sequence
 from importlib.machinery import ModuleSpec, SourceFileLoader
@@ -21,7 +22,7 @@ def keep_assertions(package: str) -> None:
     if not sys.flags.optimize:
         return
     source = Path(sys.modules[package].__file__ or "")
-    if source.suffix == ".py" and source.is_file():
+    if source.suffix == ".py" and os.path.isfile(source):
         sys.meta_path.insert(0, _Finder(package))
     else:
         log.warning(

@@ -1,4 +1,4 @@
-"""Find stray files, unused modules, imported tests, variables named `it`, and stale names in docs.
+"""Find stray files, unused modules, imported tests, harmful habits, and stale names in docs.
 
 `make lint` runs it.
 """
@@ -47,6 +47,12 @@ PROJECT_PATH = re.compile(r"(?:raft|pyetcd|tests|scripts|examples|docs|deploy)/[
 MAKE = re.compile(r"(?:`|^\s{4,}|^\$ )make(?: \w+=\S+)* ([a-z][a-z0-9-]*)")
 # A declaration or an arrow function's parameter in JavaScript.
 JAVASCRIPT_IT = re.compile(r"\b(?:const|let) it\b|\bit\b(?:[\w, \]]*\))? =>")
+# A method of `Path` that hides errors. Those of `os.DirEntry` raise them.
+BLIND_TEST = re.compile(
+    r"(?:\bPath|(?<!\bentry)(?=\.\w+\(\)))\.(exists|is_dir|is_file|is_symlink)\b"
+)
+# It can use only the standard library, and a file that it overlooks is fetched again.
+MAY_BE_BLIND = "pyetcd/backup/fetching.py"
 
 
 def stray_files(root: Path) -> Iterator[str]:
@@ -122,6 +128,18 @@ def scopes_with(name: str, scope: SymbolTable) -> Iterator[int]:
         yield from scopes_with(name, child)
 
 
+def blind_path_tests(root: Path) -> Iterator[str]:
+    """Find tests that would take a file that cannot be examined for a missing one."""
+    for path in sorted(path for folder in PACKAGES for path in (root / folder).rglob("*.py")):
+        if path != root / MAY_BE_BLIND:
+            for number, line in enumerate(path.read_text().splitlines(), start=1):
+                if found := BLIND_TEST.search(line):
+                    yield (
+                        f"{path.relative_to(root)}:{number}: `{found[1]}` hides errors;"
+                        " use pyetcd.base.system.probe, or os.path if that does no harm"
+                    )
+
+
 def dead_names(root: Path) -> Iterator[str]:
     """Find links, paths, tests and make targets in the documents that do not exist."""
     tests = "\n".join(path.read_text() for path in (root / "tests").rglob("*.py"))
@@ -191,6 +209,7 @@ def main(root: Path) -> int:
         *unused_modules(root),
         *imported_tests(root),
         *vague_variables(root),
+        *blind_path_tests(root),
         *dead_names(root),
     ]
     print("\n".join(problems), end="\n" if problems else "")

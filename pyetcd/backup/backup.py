@@ -41,6 +41,7 @@ from pyetcd.backup.reading import (
 )
 from pyetcd.base.parsers.revision_bump import DEFAULT_BUMP, BumpOption
 from pyetcd.base.parsers.urls import UrlsMap
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import (
     Replacement,
     descriptor_of,
@@ -166,7 +167,7 @@ async def _unfinished(
 
 
 def _unfinished_name(path: Path) -> Path:
-    if descriptor_of(path) is not None or (path.exists() and not path.is_file()):
+    if descriptor_of(path) is not None or (probe.exists(path) and not probe.is_file(path)):
         # Reject a device or pipe, such as /dev/stdout, because the final rename would replace it.
         raise BackupError(f"{str(path)!r} is not a regular file; specify a new file name")
     # Add a random suffix, because two temporary files exist when `save_database` calls `save`.
@@ -336,7 +337,7 @@ def _create(
 def digest_of(path: Path) -> str:
     """Return a checksum of a file, or of all files in a data directory except the audit log."""
     digest = hashlib.sha256()
-    paths = [path] if path.is_file() else filter(Path.is_file, sorted(path.rglob("*")))
+    paths = [path] if probe.is_file(path) else filter(probe.is_file, sorted(path.rglob("*")))
     for each in paths:
         if each.is_relative_to(path / AUDIT_DIRECTORY):
             continue  # Moving these files away must not change the IDs of a restored cluster.

@@ -14,6 +14,7 @@ from typing import Final
 
 from pyetcd.backup.errors import BackupError
 from pyetcd.base.step_size import StepSize
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import flush_directory, rename, retry_while_held
 from pyetcd.config.audit import AUDIT_DIRECTORY
 from pyetcd.server.branches import revision_floor
@@ -115,8 +116,8 @@ def _writes(state: Recovered) -> Iterator[Write]:
 def require_empty(target: Target) -> None:
     """Raise BackupError if the member's directories contain any files, at any depth."""
     for directory in (target.data_dir, target.wal_dir):
-        if directory is not None and directory.exists():
-            if not directory.is_dir() or any(_files_in(directory)):
+        if directory is not None and probe.exists(directory):
+            if not probe.is_dir(directory) or any(_files_in(directory)):
                 raise BackupError(
                     f"{directory} exists and is not empty; choose another directory, or move it"
                     " aside"

@@ -19,7 +19,7 @@ import pyetcd.v3.machine.state  # noqa: F401
 import raft
 from pyetcd.backup import release_0_1
 from pyetcd.backup.live import despite_deletions, inspect_live
-from pyetcd.base.system import shell
+from pyetcd.base.system import probe, shell
 from pyetcd.server.commands import BadCommand, decode
 from pyetcd.server.startup.data_dir import CONFLICT, SET_ASIDE
 from pyetcd.server.startup.identity import BadIdentity, Identity
@@ -224,7 +224,7 @@ def _log_findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterat
             f"log and snapshots: {found.contradiction}",
             _options(*_replace_member(storage), _RESTORE),
         )
-    if (conflict := storage.directory / "member" / CONFLICT).exists() and not found.is_forked:
+    if probe.exists(conflict := storage.directory / "member" / CONFLICT) and not found.is_forked:
         yield Finding(
             Level.WRONG,
             "two clusters claim this member",
@@ -289,7 +289,7 @@ def _state_findings(recovered: raft.Recovered) -> Iterator[Finding]:
 
 
 def _no_log(storage: raft.StorageConfig, found: raft.Inspection) -> Finding:
-    if not storage.directory.is_dir():
+    if not probe.is_dir(storage.directory):
         return Finding(Level.WRONG, f"there is no directory {storage.directory}")
     text = f"there is no log in {storage.wal_path}"
     if found.snapshots or found.broken:
@@ -341,7 +341,7 @@ def _options(*remedies: str) -> str:
 
 def _new_directory(wanted: Path) -> Path:
     number, path = 1, wanted
-    while path.exists():
+    while probe.exists(path):
         number += 1
         path = wanted.with_name(f"{wanted.name}.{number}")
     return path

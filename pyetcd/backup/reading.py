@@ -21,7 +21,7 @@ from pyetcd.backup.etcd.files import (
 )
 from pyetcd.backup.live import despite_deletions, inspect_live
 from pyetcd.backup.source_kinds import find_data_directory
-from pyetcd.base.system import shell
+from pyetcd.base.system import probe, shell
 from pyetcd.moved import logger_name
 from pyetcd.server.apply import Applier
 from pyetcd.server.cluster.membership import Member, Membership
@@ -90,7 +90,7 @@ def read_with_origin(
     `keeps_history`, earlier revisions may be omitted to save memory. Logs an error if some of the
     data is lost. Raises BackupError or OSError.
     """
-    if path.is_dir():
+    if probe.is_dir(path):
         return _read_directory(path, progress, trimmer, keeps_history=keeps_history)
     with path.open("rb") as file:
         beginning = file.read(_TAR.stop)
@@ -304,7 +304,7 @@ def _undamaged(storage: raft.StorageConfig) -> Iterator[tuple[raft.StorageConfig
             # Unlike `copytree`, this raises FileNotFoundError if the member deletes a file.
             target.mkdir(parents=True)
             for path in source.iterdir():
-                if not path.is_dir():
+                if not probe.is_dir(path):
                     shutil.copyfile(path, target / path.name)
         damaged = raft.inspect_storage(copy)
         if damaged.damage is not None:

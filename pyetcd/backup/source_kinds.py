@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pyetcd.backup.errors import BackupError
+from pyetcd.base.system import probe
 
 
 class Outline(NamedTuple):
@@ -48,12 +49,12 @@ def find_data_directory(path: Path) -> Path:
 
 def outline(path: Path) -> Outline:
     """Raises OSError if a member's data cannot be listed."""
-    if not path.is_dir():
+    if not probe.is_dir(path):
         return Outline([], [""])
     if member := _member_folder(path):
-        parts = sorted(filter(Path.is_dir, member.iterdir()))
+        parts = sorted(filter(probe.is_dir, member.iterdir()))
         folders = [member, *parts]
-        files = sorted(file for part in parts for file in part.iterdir() if file.is_file())
+        files = sorted(file for part in parts for file in part.iterdir() if probe.is_file(file))
     else:
         folders, files = [*_members_below(path), *filter(os.path.isdir, [path / "wal"])], []
     return Outline(
@@ -63,9 +64,9 @@ def outline(path: Path) -> Outline:
 
 
 def _member_folder(path: Path) -> Path | None:
-    if (path / "member").is_dir():
+    if probe.is_dir(path / "member"):
         return path / "member"
-    has_data = (path / "wal").is_dir() or (path / "snap").is_dir()
+    has_data = probe.is_dir(path / "wal") or probe.is_dir(path / "snap")
     return path if has_data and path.resolve().name == "member" else None
 
 

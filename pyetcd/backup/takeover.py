@@ -30,6 +30,7 @@ from pyetcd.backup.errors import BackupError
 from pyetcd.backup.etcd.files import Data, check_stopped, read_etcd_member
 from pyetcd.backup.etcd.log import has_log, read_member_id
 from pyetcd.base.passwords import hash_password
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import (
     create_private,
     flush_directory,
@@ -94,11 +95,11 @@ class _Takeover:
             if has_log(storage.wal_path):
                 self._convert()
             elif not DiskStorage.exists(storage):
-                if self._database.exists():
+                if probe.exists(self._database):
                     raise self._missing_log()
                 require_no_data_elsewhere(config.data_dir)
                 log.warning("there is no data of etcd to take over in %s", config.data_dir)
-        if self._is_committed() and (self._home / TAKEOVER).exists():
+        if self._is_committed() and probe.exists(self._home / TAKEOVER):
             if not (DiskStorage.exists(self._within(_NEW_FILES)) or DiskStorage.exists(storage)):
                 raise self._missing_log()
             with lock_storage(storage, any_format=True):
@@ -108,7 +109,7 @@ class _Takeover:
 
     def _convert(self) -> None:
         for root in self._roots:
-            if any(path.is_file() for path in (root / ETCD_ORIGINAL).rglob("*")):
+            if any(probe.is_file(path) for path in (root / ETCD_ORIGINAL).rglob("*")):
                 raise ValueError(f"an earlier takeover left {root / ETCD_ORIGINAL}; move it away")
         times = self._modification_times()
         data = self._read()
@@ -186,7 +187,7 @@ class _Takeover:
                 remove(path)
             flush_directory(directory)
         for root in self._roots:
-            if (root / _LINKS).exists():
+            if probe.exists(root / _LINKS):
                 rename(root / _LINKS, root / ETCD_ORIGINAL)
             flush_directory(root)
         for directory, new in self._pairs(_NEW_FILES):
@@ -221,11 +222,11 @@ class _Takeover:
             )
 
     def _is_committed(self) -> bool:
-        is_link = self._database.is_symlink() and self._database.readlink() == _NOTICE_TARGET
+        is_link = probe.is_symlink(self._database) and self._database.readlink() == _NOTICE_TARGET
         return is_link or self._has_notice()
 
     def _has_notice(self) -> bool:
-        if not self._database.exists():
+        if not probe.exists(self._database):
             return False
         with self._database.open("rb") as file:
             return file.read(len(_NOTICE)) == _NOTICE
@@ -254,16 +255,16 @@ class _Takeover:
 
     def _remove(self, *names: str) -> None:
         for path in (root / name for root in self._roots for name in names):
-            if path.exists():
+            if probe.exists(path):
                 retry_while_held(partial(shutil.rmtree, path))
 
 
 def _is_on_another_mount(directory: Path) -> bool:
-    if not directory.exists():
+    if not probe.exists(directory):
         return False
     return is_mount_point(directory) or directory.stat().st_dev != directory.parent.stat().st_dev
 
 
 def _files(directory: Path) -> list[Path]:
-    paths = directory.iterdir() if directory.exists() else ()
-    return sorted(path for path in paths if path.is_file() and path.name != "LOCK")
+    paths = directory.iterdir() if probe.exists(directory) else ()
+    return sorted(path for path in paths if probe.is_file(path) and path.name != "LOCK")

@@ -15,6 +15,7 @@ from typing import Final
 
 from pyetcd.backup.creating import move_content, stage, write_files
 from pyetcd.backup.release_0_1 import read_member
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import flush_directory, remove, rename, retry_while_held
 from pyetcd.moved import logger_name
 from pyetcd.server.startup.data_dir import CONVERTED, first_bytes
@@ -34,7 +35,7 @@ def convert_old_files(storage: StorageConfig) -> None:
     files still exist.
     """
     with lock_storage(storage, any_format=True):
-        if not (storage.directory / CONVERTED).exists():
+        if not probe.exists(storage.directory / CONVERTED):
             _prepare(storage)
         _replace_old_files(storage)
 
@@ -62,7 +63,7 @@ def _replace_old_files(storage: StorageConfig) -> None:
         _move_old_files(aside)
     for directory in filter(None, (storage.wal_directory, storage.directory)):
         converted = directory / CONVERTED
-        if converted.exists():
+        if probe.exists(converted):
             move_content(converted, directory)
             retry_while_held(converted.rmdir)
             flush_directory(directory)
@@ -77,7 +78,7 @@ def _replace_old_files(storage: StorageConfig) -> None:
 def _move_old_files(aside: Path) -> None:
     aside.mkdir(mode=0o700, exist_ok=True)
     for path in aside.parent.iterdir():
-        if path.is_file() and path.name != "LOCK" and first_bytes(path) not in _CURRENT:
+        if probe.is_file(path) and path.name != "LOCK" and first_bytes(path) not in _CURRENT:
             rename(path, aside / path.name)
     flush_directory(aside)
     flush_directory(aside.parent)

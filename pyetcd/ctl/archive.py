@@ -32,7 +32,7 @@ from pyetcd.backup.source_kinds import is_data_directory, is_single_backup
 from pyetcd.base.parsers.backup_location import S3Url, parse_backup_location
 from pyetcd.base.parsers.moment import parse_moment, show_moment, show_with_offset
 from pyetcd.base.parsers.urls import UrlsMap
-from pyetcd.base.system import shell
+from pyetcd.base.system import probe, shell
 from pyetcd.ctl.long_work import progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments
 from pyetcd.v3.history_limits import limit_for_move
@@ -134,12 +134,12 @@ def _data_directories(sources: Sequence[Path | S3Url]) -> list[Path]:
 
 def is_file(source: Path | S3Url) -> bool:
     """Return whether an argument names a single backup file."""
-    return source.is_file() if isinstance(source, Path) else source.prefix.endswith(".db")
+    return probe.is_file(source) if isinstance(source, Path) else source.prefix.endswith(".db")
 
 
 def full_backups(source: Path | S3Url, opener: Opener = open_location) -> list[str]:
     """List the full backups in a backup location by file name. Raises BackupError or OSError."""
-    if is_file(source) or (isinstance(source, Path) and not source.is_dir()):
+    if is_file(source) or (isinstance(source, Path) and not probe.is_dir(source)):
         return []
     return [name.file for name in list_files(opener(source))]
 
@@ -204,7 +204,7 @@ def read_source(
         with progress("reading") as reading:
             goal = goal._replace(progress=reading)
             return _read_locations(sources, at, goal, is_expected, opener, needs_proof=needs_proof)
-    elif source.is_dir() and not _is_one_backup(source):
+    elif probe.is_dir(source) and not _is_one_backup(source):
         reject_parent(opener(source))
     trimmer = Trimmer(limit_for_move(capacity)) if capacity else None
     with local_path(source, opener=opener) as path, progress("reading", path) as reading:

@@ -16,6 +16,7 @@ from pyetcd.backup.archive.verification import Verified, rehearse_restore, verif
 from pyetcd.backup.errors import Archived, BackupError
 from pyetcd.backup.status import Status, read_status
 from pyetcd.base.parsers.backup_location import S3Url
+from pyetcd.base.system import probe
 from pyetcd.ctl.archive import (
     PASS_ALL_LOCATIONS,
     check_without_backups,
@@ -50,7 +51,9 @@ class Inspection:
         found: list[tuple[str, Status]] = []
         for source in self._sources:
             with self._reading(source):
-                is_location = source.is_dir() if isinstance(source, Path) else not is_file(source)
+                is_location = (
+                    probe.is_dir(source) if isinstance(source, Path) else not is_file(source)
+                )
                 if not (is_location or self._is_several):
                     return [("", _read_status(source, ""))]
                 found += self._read_location(source)

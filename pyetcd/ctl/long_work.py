@@ -11,6 +11,7 @@ from typing import Final, Self
 import click
 
 from pyetcd.base.parsers.sizes import size_text
+from pyetcd.base.system import probe
 from pyetcd.ctl.settings import Exit, Failed
 from pyetcd.ctl.v3.connection import describe
 
@@ -28,7 +29,7 @@ _SILENT: Final = logging.NullHandler()
 @contextmanager
 def progress(what: str, path: Path | None = None) -> Iterator[Callable[[int], None]]:
     """Show progress on stderr: one updating line on a terminal, or periodic lines otherwise."""
-    of_total = f" of {size_text(path.stat().st_size)}" if path and path.is_file() else ""
+    of_total = f" of {size_text(path.stat().st_size)}" if path and probe.is_file(path) else ""
     # Bypass sys.stderr, which would escape the carriage returns.
     stream = sys.__stderr__
     terminal = stream if stream is not None and stream.isatty() else None

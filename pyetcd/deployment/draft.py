@@ -19,6 +19,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
+from pyetcd.base.system import probe
 from pyetcd.deployment import REBUILD, InitError, conflicts, journal, settings
 from pyetcd.deployment.layout import (
     GENERATED_SETTINGS,
@@ -140,7 +141,7 @@ class Draft:
             path
             for path in paths
             if self._changes.get(path, b"") is not None
-            and not (path.is_dir() or path.name.startswith("."))
+            and not (probe.is_dir(path) or path.name.startswith("."))
         )
 
     def write(self, path: Path, content: bytes | None) -> None:
@@ -148,7 +149,7 @@ class Draft:
         if (current := self.read(path)) != content:
             self._replaced.setdefault(path, current)
             self._changes[path] = content
-            if content is not None and path.is_symlink():
+            if content is not None and probe.is_symlink(path):
                 self.note(f"{path} is no longer a link to {path.readlink()}, which is unchanged.")
 
     def generate(self, path: Path, content: bytes | None) -> None:
@@ -327,7 +328,7 @@ def locked(root: Path) -> Iterator[journal.Outputs]:
 
     If the last command was interrupted while it saved, this completes it and yields its output.
     """
-    if sys.platform == "win32" or not admin_folder(root).is_dir():
+    if sys.platform == "win32" or not probe.is_dir(admin_folder(root)):
         yield journal.recover(root)
         return
     import fcntl

@@ -15,6 +15,7 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Final, Self
 
+from pyetcd.base.system import probe
 from pyetcd.client import client_folder
 from pyetcd.deployment import InitError, adoption, git, settings, sharing
 from pyetcd.deployment.balancers import read_balancers
@@ -105,7 +106,7 @@ class ClusterFolder:
                 str(error).replace(settings.BACKUP_DIR, "invalid --backup-dir")
             ) from None
         shared = settings.shared_variables(machines, token, backup_dir.rstrip("/"))
-        if path.exists() and any(
+        if probe.exists(path) and any(
             entry.name != ADMIN or any(entry.iterdir()) for entry in path.iterdir()
         ):
             raise InitError(
@@ -178,7 +179,7 @@ class ClusterFolder:
     def _trust_folders(self) -> None:
         try:
             for folder in self.folders():
-                if (folder / client_folder.KEY).exists():
+                if probe.exists(folder / client_folder.KEY):
                     client_folder.trust(str(folder))
         except OSError as error:
             self.draft.note(

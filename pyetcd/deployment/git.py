@@ -9,6 +9,8 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final
 
+from pyetcd.base.system import probe
+
 # HEAD is missing until the first commit.
 _LIST: Final = ("rev-list", "--ignore-missing")
 _WHOLE_HISTORY: Final = ("--full-history", "--topo-order", "--reverse")
@@ -21,7 +23,7 @@ class GitError(Exception):
 def is_in_git(path: Path) -> bool:
     """Return whether a folder is in the working tree of a repository."""
     resolved = path.resolve()
-    return any((folder / ".git").exists() for folder in (resolved, *resolved.parents))
+    return any(probe.exists(folder / ".git") for folder in (resolved, *resolved.parents))
 
 
 def is_shallow(folder: Path) -> bool:
@@ -60,7 +62,7 @@ def versions(path: Path, revisions: Sequence[str]) -> dict[str, bytes]:
 
 def _run(folder: Path, *arguments: str, stdin: str = "") -> bytes:
     """Return a command's output, which is empty outside a repository."""
-    if not folder.is_dir() or not is_in_git(folder):
+    if not probe.is_dir(folder) or not is_in_git(folder):
         return b""
     try:
         command = ["git", *arguments]

@@ -9,6 +9,7 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from pyetcd.base.parsers.urls import address, parse_url_list
+from pyetcd.base.system import probe
 from pyetcd.config import IN_MEMORY, Config, ConfigError, Note, ShowAndExit, parse
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.draft import Draft
@@ -45,7 +46,7 @@ def prepare(word: str, flags: list[str], environ: MutableMapping[str, str]) -> C
     folder = Path(word).expanduser().absolute()
     path = folder / SETTINGS
     try:
-        if not path.is_file():
+        if not probe.is_file(path):
             raise InitError(
                 f"there is no {path}; specify a member's folder from pyetcd init before any flags,"
                 " as in pyetcd start cluster/node1"
@@ -58,7 +59,7 @@ def prepare(word: str, flags: list[str], environ: MutableMapping[str, str]) -> C
         backups = config.backups.directory if config.backups else None
         if isinstance(backups, Path) and backups.is_relative_to(folder):
             backups.mkdir(mode=0o700, parents=True, exist_ok=True)
-        elif isinstance(backups, Path) and not backups.exists():
+        elif isinstance(backups, Path) and not probe.exists(backups):
             warnings.append(
                 f"the backup directory {backups} does not exist; create it, or mount its volume"
             )

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, TypeAlias
 from zlib import crc32
 
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import (
     flush_directory,
     replace_file,
@@ -47,7 +48,7 @@ def recover(root: Path) -> Outputs:
     """Complete an interrupted `commit`, and return its outputs. Raises InitError or OSError."""
     journal = admin_folder(root) / _JOURNAL
     if (text := read(journal)) is None:
-        if temporary_path(journal).exists():
+        if probe.exists(temporary_path(journal)):
             _put(journal, None)
         return {}
     try:
@@ -66,7 +67,7 @@ def recover(root: Path) -> Outputs:
             )
     # The interrupted command may not have flushed the journal's entry, or the folders it created.
     for folder in {parent for path in (journal, *changes) for parent in path.parents}:
-        if folder.exists() and os.access(folder, os.R_OK):
+        if probe.exists(folder) and os.access(folder, os.R_OK):
             flush_directory(folder)
     _complete(root, changes)
     return dict(outputs)
@@ -97,7 +98,7 @@ def _put(path: Path, content: bytes | None) -> None:
             path.parent.rmdir()
         return
     for folder in reversed(path.parents):
-        if not folder.exists():
+        if not probe.exists(folder):
             folder.mkdir(mode=0o700)
             flush_directory(folder.parent)
     replace_file(path, content, mode=0o700 if path.suffix == ".sh" else None)

@@ -8,6 +8,7 @@ from collections import Counter, defaultdict
 from pathlib import Path
 from typing import Final
 
+from pyetcd.base.system import probe
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.draft import Draft, digest
 from pyetcd.deployment.git import is_in_git
@@ -238,7 +239,7 @@ class MemberSettings:
 
     def _review_secrets(self, path: Path) -> None:
         names = self._secret_names(self._read(path))
-        is_ignored = (self._root / GITIGNORE).exists() and not (self._admin / ".git").exists()
+        is_ignored = probe.exists(self._root / GITIGNORE) and not probe.exists(self._admin / ".git")
         if names and not is_ignored and is_in_git(self._admin):
             self._draft.note(
                 f"Warning: git would commit {', '.join(names)} with {path}; move secrets to"

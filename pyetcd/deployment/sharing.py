@@ -5,6 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from pyetcd.base.system import probe
 from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
 from pyetcd.deployment.draft import Draft
@@ -72,4 +73,4 @@ def check_secrets(draft: Draft, admin: Path) -> None:
 
 
 def _is_exposed(path: Path) -> bool:
-    return path.exists() and bool(path.stat().st_mode & 0o077)
+    return probe.exists(path) and bool(path.stat().st_mode & 0o077)

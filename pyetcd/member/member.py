@@ -20,6 +20,7 @@ from pyetcd.audit.trust import TrustAudit
 from pyetcd.base.certificates.tls import Certificates
 from pyetcd.base.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.base.passwords import Bcrypt
+from pyetcd.base.system import probe
 from pyetcd.base.system import real_time as time
 from pyetcd.base.system.side_thread import run_to_end
 from pyetcd.base.tasks import Tasks
@@ -500,7 +501,7 @@ async def _wait_for_last_write(storage: raft.StorageConfig) -> None:
 
 async def _take_over_if_needed(config: Config, environment: Environment) -> None:
     places = config.data_dir, config.member_dir
-    if config.takes_over_data_dir or any((place / TAKEOVER).exists() for place in places):
+    if config.takes_over_data_dir or any(probe.exists(place / TAKEOVER) for place in places):
         # Import lazily to keep startup fast.
         from pyetcd.backup.takeover import take_over
 

@@ -9,7 +9,7 @@ from importlib.metadata import distribution
 from pathlib import Path
 from typing import Final
 
-from pyetcd.base.system import shell
+from pyetcd.base.system import probe, shell
 
 _DISTRIBUTION: Final = "pyetcd-server"
 _MODULES: Final = {"pyetcd": "pyetcd", "pyetcdctl": "pyetcd.ctl"}
@@ -39,7 +39,7 @@ def _words(program: str) -> list[str]:
 
 
 def _is_in_cache(directory: Path) -> bool:
-    return any((parent / "CACHEDIR.TAG").exists() for parent in directory.parents)
+    return any(probe.exists(parent / "CACHEDIR.TAG") for parent in directory.parents)
 
 
 def _source() -> str:

@@ -4,6 +4,8 @@ import socket
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pyetcd.base.system import probe
+
 HOST: Final = "127.0.0.1"
 NAMES: Final = ("infra0", "infra1", "infra2")
 DIRECTORY: Final = Path("local-cluster")
@@ -45,9 +47,9 @@ def url(port: int) -> str:
 
 def is_in_use(port: int) -> bool:
     # Binding would miss a listener on all addresses, which macOS and Windows allow beside it.
-    with socket.socket() as probe:
-        probe.settimeout(_PROBE_SECONDS)
-        return probe.connect_ex((HOST, port)) == 0
+    with socket.socket() as connection:
+        connection.settimeout(_PROBE_SECONDS)
+        return connection.connect_ex((HOST, port)) == 0
 
 
 def check_ports(*ports: int) -> None:
@@ -72,7 +74,7 @@ def save_ports(ports: Ports) -> None:
 
 def saved_ports() -> Ports | None:
     """Return the ports that the members' data refers to, or None if they are not known."""
-    if not any(data_path(name).exists() for name in NAMES):
+    if not any(probe.exists(data_path(name)) for name in NAMES):
         return None
     try:
         return Ports(int(_PORT_FILE.read_text()))

@@ -4,6 +4,7 @@ A script consists of blocks separated by blank lines. Each block has comments (`
 `---` line, and the output of the commands.
 """
 
+import os
 from importlib.resources import files
 from pathlib import Path
 from typing import Final
@@ -21,7 +22,7 @@ def read(name: str) -> str:
     """Return the text of a built-in script or a file. Raises LabError if it cannot be read."""
     known = names()
     if name not in known:
-        if Path(name).is_file():
+        if os.path.isfile(name):
             try:
                 return Path(name).read_text(encoding="utf-8-sig").strip() + "\n"
             except (UnicodeDecodeError, OSError) as error:

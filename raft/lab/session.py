@@ -4,6 +4,7 @@ The prompt, the command line and the tests all use `Session.execute`.
 """
 
 import logging
+import os
 import re
 import sys
 from collections import deque
@@ -189,7 +190,7 @@ class Session:
 
     def _new(self, file: str) -> Iterator[str]:
         path = Path(file)
-        if path.exists():
+        if os.path.exists(path):
             raise LabError(f"{file} already exists; choose another name")
         if path.suffix != ".py":
             raise LabError(f"the file name must end in .py; try: new {path.stem or 'mine'}.py")

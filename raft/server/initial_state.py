@@ -1,5 +1,6 @@
 """Keeps an application's initial state, to reset the object if a server starts with it again."""
 
+import os
 import weakref
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -19,7 +20,7 @@ class InitialState:
         Since /tmp may be in memory, the file is on the disk of `directory`, which need not exist.
         """
         places = () if directory is None else (directory, *directory.parents)
-        place = next((str(path) for path in places if path.is_dir()), None)
+        place = next((str(path) for path in places if os.path.isdir(path)), None)
         self._file = file = SpooledTemporaryFile(_MAX_MEMORY_BYTES, dir=place)  # noqa: SIM115
         weakref.finalize(self, file.close)
         for chunk in chunks:

@@ -9,6 +9,7 @@ import errno
 import logging
 import os
 import secrets
+import stat
 import sys
 import time
 from functools import cache
@@ -154,7 +155,11 @@ class DiskFiles:
             return []
 
     def is_directory(self, path: Path) -> bool:
-        return path.is_dir()
+        # Likewise, `is_dir` returns False for a path that it cannot examine.
+        try:
+            return stat.S_ISDIR(path.stat().st_mode)
+        except FileNotFoundError, NotADirectoryError:
+            return False
 
     def may_be_new(self, path: Path) -> bool:
         parent = path.parent

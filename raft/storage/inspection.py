@@ -77,8 +77,8 @@ def inspect_storage(config: StorageConfig) -> Inspection:
     found.segments = list_segments(files, config.wal_path)
     if found.segments:
         _inspect_log(files, config, found)
-        found.is_outdated = (config.wal_path / OUTDATED).exists()
-        found.is_forked = (config.wal_path / FORKED).exists()
+        names = {path.name for path in files.list_directory(config.wal_path)}
+        found.is_outdated, found.is_forked = OUTDATED in names, FORKED in names
     return found
 
 
@@ -132,7 +132,7 @@ def truncate_log(config: StorageConfig, damage: CorruptRecord, backup: Path) -> 
     for segment, copy in zip(segments[at:], copies, strict=True):
         _write(files, files.create(copy), files.read(segment.path), 0)
     files.flush_directory(backup)
-    if config.samples_path.exists():
+    if config.samples_path in files.list_directory(config.samples_path.parent):
         # It would report the truncated log as incomplete.
         files.remove(config.samples_path)
         files.flush_directory(config.samples_path.parent)

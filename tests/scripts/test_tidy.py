@@ -91,3 +91,24 @@ def test_tidy_finds_stray_files_only_if_git_tracks_them(tmp_path: Path, capsys) 
     subprocess.run(["git", "add", "Makefile", "README.md", "backup.db"], cwd=tmp_path, check=True)
     assert main(tmp_path) == 1
     assert capsys.readouterr().out == "backup.db:1: unexpected file at the top level\n"
+
+
+@pytest.mark.parametrize(
+    ("expression", "is_rejected"),
+    [
+        ("(path / 'a').exists()", True),
+        ("path.is_symlink()", True),
+        ("filter(Path.is_file, paths)", True),
+        ("entry.is_dir()", False),
+        ("node.is_dir", False),
+        ("probe.exists(path) or os.path.exists(path)", False),
+    ],
+)
+def test_tidy_rejects_tests_of_paths_that_hide_errors(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], expression: str, is_rejected: bool
+) -> None:
+    (tmp_path / "Makefile").touch()
+    (tmp_path / "raft").mkdir()
+    (tmp_path / "raft/__init__.py").write_text(expression)
+    assert main(tmp_path) == is_rejected
+    assert capsys.readouterr().out.count("hides errors") == is_rejected

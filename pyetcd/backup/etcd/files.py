@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final, TypeAlias
 
+from pyetcd.base.system import probe
+
 try:
     import fcntl
 except ImportError:
@@ -144,7 +146,7 @@ def read_data_dir(
 ) -> Data:
     """Read a stopped member's data directory. Raises ValueError or OSError if it is unusable."""
     log, snapshots = directory / "member" / "wal", directory / "member" / "snap"
-    if not log.is_dir():
+    if not probe.is_dir(log):
         raise ValueError(
             f"it has no directory {log}; if etcd uses --wal-dir, run ln -s WAL-DIR {log}"
         )
@@ -170,7 +172,7 @@ def read_etcd_member(
     check_stopped(log)
     snapshot = _find_snapshot(snapshots)
     path = snapshots / "db"
-    if not path.exists():  # etcd 2
+    if not probe.exists(path):  # etcd 2
         return _replay(log, snapshot, None, hasher, trimmer, keeps_history=keeps_history)
     with path.open("rb", _READ_BYTES) as file:
         database = _open_database(file, progress)

@@ -14,6 +14,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any, BinaryIO, Final, Self
 
+from pyetcd.base.system import probe
+
 # On macOS, these errors mean that a file system, such as a network share, lacks F_FULLFSYNC.
 _UNSUPPORTED: Final = frozenset(
     (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOTTY, errno.ENOSYS, errno.EINVAL, errno.EPERM)
@@ -96,7 +98,7 @@ def temporary_path(path: Path) -> Path:
 
 def rename(source: Path, target: Path) -> None:
     """Rename a directory, or a file, which replaces any file at `target`."""
-    if sys.platform == "win32" and not source.is_dir():
+    if sys.platform == "win32" and not probe.is_dir(source):
         retry_while_held(lambda: source.replace(target))
     else:
         retry_while_held(lambda: source.rename(target))
@@ -157,7 +159,7 @@ def descriptor_of(path: Path) -> int | None:
     for _ in range(_MAX_LINKS):
         if path.name.isdecimal() and os.path.realpath(path.parent) == descriptors:
             return int(path.name)
-        if not path.is_symlink():
+        if not probe.is_symlink(path):
             break
         path = path.parent / path.readlink()
     return None

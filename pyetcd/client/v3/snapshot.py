@@ -9,6 +9,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import Replacement
 from pyetcd.client.errors import Attempt, Refused, Unavailable
 from pyetcd.client.messages import Messages
@@ -61,6 +62,6 @@ async def _verified(messages: Messages[SnapshotResponse]) -> AsyncIterator[bytes
 
 def _create(path: str | os.PathLike[str]) -> Replacement:
     target = Path(path).resolve()
-    if target.exists() and not target.is_file():
+    if probe.exists(target) and not probe.is_file(target):
         raise FileExistsError(f"cannot save a snapshot as {target}, which is not a regular file")
     return Replacement(target, target.with_name(f"{target.name}.{secrets.token_hex(4)}.part"))

@@ -16,6 +16,7 @@ import click
 from pyetcd.base.parsers.go_duration import to_text
 from pyetcd.base.parsers.sizes import size_text
 from pyetcd.base.parsers.urls import endpoint_without_credentials
+from pyetcd.base.system import probe
 from pyetcd.client.errors import ClientError, PermissionDenied
 from pyetcd.client.exchange import complete
 from pyetcd.client.request import EndpointRequest
@@ -263,9 +264,9 @@ def defrag(settings: Settings, cluster: bool, data_dir: str) -> None:
 
 def check_data_dir(path: Path) -> None:
     """Raise Failed unless `path` is a pyetcd data directory."""
-    if (path / "member" / "snap" / "db").exists():
+    if probe.exists(path / "member" / "snap" / "db"):
         raise bad_arguments(f"{path} belongs to etcd; use its program etcdutl")
-    if not (path / "member").is_dir():
+    if not probe.is_dir(path / "member"):
         raise bad_arguments(f"{path} is not a data directory")
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import click
 
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import descriptor_of, private_opener, replace_file
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Settings, pass_settings
@@ -64,13 +65,13 @@ def _write(name: str, content: str) -> None:
         return
     # Truncate and write in place if the path is a symlink or a special file, such as a named pipe,
     # because renaming a temporary file over it would replace the link or special file itself.
-    if path.is_symlink() or (path.exists() and not path.is_file()):
+    if probe.is_symlink(path) or (probe.exists(path) and not probe.is_file(path)):
         with open(name, "wb", opener=private_opener) as file:
             file.write(content.encode())
         return
     replace_file(
         path,
         content.encode(),
-        mode=path.stat().st_mode & 0o777 if path.exists() else None,
+        mode=path.stat().st_mode & 0o777 if probe.exists(path) else None,
         temporary=path.with_name(f"pyetcdctl-export-{secrets.token_hex(4)}.tmp"),
     )

@@ -10,6 +10,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pyetcd.base.system import probe
 from pyetcd.config.audit import AUDIT_DIRECTORY
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.draft import digest
@@ -143,7 +144,7 @@ def choose_program(folder: ClusterFolder, source: Path) -> None:
     """Make `source` the program in the administrator's folder. Raises InitError or OSError."""
     if wheels := sorted(source.glob("*.whl")):
         program = {path.name: path.read_bytes() for path in wheels}
-    elif source.is_dir():
+    elif probe.is_dir(source):
         program = _archive(source, folder)
     else:
         program = {source.name: source.read_bytes()}
@@ -198,7 +199,7 @@ def _archive(clone: Path, folder: ClusterFolder) -> dict[str, bytes]:
 def _check_checksum(source: Path, content: bytes) -> None:
     """Compare a file with the checksum beside it, if there is one."""
     listing = source.with_name(f"{source.name}.sha256")
-    if listing.exists() and digest(content).encode() not in listing.read_bytes().lower():
+    if probe.exists(listing) and digest(content).encode() not in listing.read_bytes().lower():
         raise InitError(f"{source} does not match the checksum in {listing}; copy both files again")
 
 

@@ -6,6 +6,7 @@ hooks, so `main` replaces some of their functions, which is safe because they no
 
 import copy
 import json
+import os
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
@@ -72,7 +73,7 @@ def _read_later_users_by_page(undone: Any) -> None:
 
 def main(job: "Job", arguments: list[str]) -> None:
     # Releases up to 1.5 have another layout, and do not plan their restores.
-    has_plans = Path(pyetcd.__file__).with_name("backup").is_dir()
+    has_plans = os.path.isdir(Path(pyetcd.__file__).with_name("backup"))
     package = "pyetcd.backup" if has_plans else "pyetcd.maintenance"
     location: Any = import_module(f"{package}.archive.location")
     workspace = Workspace(job, location.open_location)

@@ -36,7 +36,7 @@ def respond(root: str, request: bytes, is_shared: "Callable[[str], bool]" = bool
         path = inside(name)
         if operation == "stat":
             status = path.stat()
-            result = [path.is_dir(), status.st_size, status.st_mtime_ns]
+            result = [os.path.isdir(path), status.st_size, status.st_mtime_ns]
         elif operation == "list":
             result = _list(path, *arguments)
         else:

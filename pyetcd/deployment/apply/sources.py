@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from pyetcd.backup.fetching import Offer
 from pyetcd.backup.source_kinds import Outline, outline
+from pyetcd.base.system import probe
 from pyetcd.deployment.apply import share
 from pyetcd.deployment.apply.desired import is_s3
 from pyetcd.deployment.apply.rollout import Rollout
@@ -69,7 +70,7 @@ def local_sources(locations: list[str]) -> dict[str, Source]:
     for path in (Path(location).resolve() for location in locations):
         respond = partial(share.respond, str(path))
         sources[f"@{path}"] = Source(str(path), None, respond, outline(path))
-        if path.is_file() and Name.of_file(path.name):
+        if probe.is_file(path) and Name.of_file(path.name):
             # The backups beside it show which revisions to skip, and which changes are undone.
             respond = partial(share.respond, str(path.parent), is_shared=is_backup)
             around = Source(str(path.parent), None, respond, is_argument=False)

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
 
+from pyetcd.base.system import probe
 from pyetcd.base.system.logs import one_line
 from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
@@ -46,8 +47,8 @@ def rebuild(
 ) -> ClusterFolder:
     """Return the unsaved folder of the cluster at `address`. Raises InitError or OSError."""
     draft = Draft(path)
-    if not admin_folder(path).exists():
-        if path.exists() and any(path.iterdir()):
+    if not probe.exists(admin_folder(path)):
+        if probe.exists(path) and any(path.iterdir()):
             raise InitError(
                 f"{path} has no administrator's folder, but is not empty; choose another --dir"
             )
@@ -217,7 +218,7 @@ def _keep_originals(folder: ClusterFolder) -> None:
     draft = folder.draft
     if originals := draft.originals():
         places = (folder.path / f"before-rebuild-{number}" for number in count(1))
-        place = next(place for place in places if not place.exists())
+        place = next(place for place in places if not probe.exists(place))
         draft.write(place / GITIGNORE, b"*\n")
         for path, content in originals.items():
             draft.write(place / name_in(folder.path, path), content)

@@ -6,6 +6,7 @@ from contextlib import ExitStack
 from typing import Final
 
 import raft
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import flush_directory, remove
 from pyetcd.config import AUTO, Config, ConfigError
 from pyetcd.member.bootstrap.first_start import ask_peers, is_unconfirmed
@@ -59,7 +60,7 @@ async def open_log(
     repairs = repairs and not config.force_new_cluster
     opened: tuple[raft.DiskStorage, raft.Recovered] | None = None
     if raft.DiskStorage.exists(storage, files):
-        if files is None and not storage.directory.exists():
+        if files is None and not probe.exists(storage.directory):
             raise BootstrapError(
                 f"{storage.wal_path} has a log, but the data directory {storage.directory} is"
                 " missing; put it back, or to start without data, move that log away too"

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 import raft
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import flush_directory, rename
 from pyetcd.moved import logger_name
 from pyetcd.server.startup.data_dir import SET_ASIDE
@@ -99,7 +100,7 @@ def _move_files(source: Path, target: Path) -> None:
 
 def _make_directory(path: Path) -> None:
     """Durably create a directory and its parents, accessible only to this user."""
-    if not path.is_dir():
+    if not probe.is_dir(path):
         _make_directory(path.parent)
         path.mkdir(mode=0o700)
         flush_directory(path.parent)

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import flush_directory
 from pyetcd.config import Config
 from pyetcd.member.bootstrap.remote import Network, RemoteCluster, look, same_urls
@@ -121,7 +122,7 @@ def _write_marker(path: Path, reason: str) -> None:
 def check_conflict(config: Config) -> None:
     """Raise BootstrapError if `record_conflict` was called for this directory."""
     path = config.member_dir / CONFLICT
-    if not config.is_in_memory and path.exists():
+    if not config.is_in_memory and probe.exists(path):
         raise _conflict(path, path.read_text(errors="replace") or "it has met another cluster")
 
 

@@ -7,6 +7,7 @@ flag: several such members could revive the old cluster, and acknowledge writes 
 
 from typing import Final
 
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import remove, replace_file
 from pyetcd.config import Config
 from pyetcd.server.startup.identity import BootstrapError
@@ -26,7 +27,7 @@ def record_yield(config: Config, reason: Yielded) -> None:
 def check_yield(config: Config) -> None:
     """Raise Yielded if the member has yielded since its log was created."""
     path = config.member_dir / _NAME
-    if not config.is_in_memory and path.exists():
+    if not config.is_in_memory and probe.exists(path):
         raise Yielded(
             f"an earlier start was refused ({path.read_text('utf-8', 'replace')}); to use this"
             f" member's data anyway, stop any member that was forced for good, and delete {path}"

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import retry_while_held
 from pyetcd.config import AUTO, Config
 from pyetcd.server.startup.identity import BootstrapError
@@ -63,7 +64,7 @@ def used_as(data_dir: Path) -> Use:
 
 def needs_conversion(storage: StorageConfig) -> bool:
     """Return whether a log is from pyetcd 0.1, or its conversion was interrupted by a crash."""
-    return (storage.directory / CONVERTED).exists() or any(
+    return probe.exists(storage.directory / CONVERTED) or any(
         first_bytes(path) == _OLD_LOG for path in storage.wal_path.glob("*.wal")
     )
 
@@ -82,7 +83,7 @@ def find_other_log(config: Config) -> str:
     """
     restores = config.initial_cluster_state == AUTO and config.if_backups_exist == "restore"
     for directory in filter(None, (config.data_dir, config.dedicated_wal_dir)):
-        if (directory / UNFINISHED).exists():
+        if probe.exists(directory / UNFINISHED):
             if restores and config.backups is not None:
                 import shutil  # Imported lazily to speed up startup.
 
@@ -93,7 +94,7 @@ def find_other_log(config: Config) -> str:
                 " pyetcdctl snapshot restore again"
             )
     below = config.data_dir / f"{config.name}.etcd"
-    if (below / "member").is_dir() and not config.member_dir.exists():
+    if probe.is_dir(below / "member") and not probe.exists(config.member_dir):
         # Release 1.0.0 restored members into the subdirectory NAME.etcd.
         raise BootstrapError(
             f"{config.data_dir} contains no member data, but {below} does; set --data-dir {below}"
@@ -103,7 +104,7 @@ def find_other_log(config: Config) -> str:
             f"the log of this member is in {config.member_dir / 'wal'}, and not in --wal-dir"
             f" {config.dedicated_wal_dir}; move its files there, or start without --wal-dir"
         )
-    if config.member_dir.exists():
+    if probe.exists(config.member_dir):
         return (
             f"{config.member_dir} exists, but there is no log in {config.wal_dir}; if this member"
             " has run before, stop it, and start it with its old --wal-dir"

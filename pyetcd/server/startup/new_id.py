@@ -9,6 +9,7 @@ that the ID is unused.
 from random import Random
 from typing import Final
 
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import flush_directory, remove
 from pyetcd.config import Config
 from pyetcd.server.cluster.membership import MAX_EXACT_ID
@@ -38,7 +39,7 @@ def draw_id(config: Config, random: Random) -> int:
 
 def forget_id(config: Config) -> None:
     """Durably delete the saved ID. Raises OSError."""
-    if config.is_in_memory or not (config.data_dir / NAME).exists():
+    if config.is_in_memory or not probe.exists(config.data_dir / NAME):
         return
     remove(config.data_dir / NAME)
     flush_directory(config.data_dir)

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import is_mount_point
 from pyetcd.server.startup.identity import BootstrapError
 
@@ -59,7 +60,7 @@ def keep_former_working_directory(data_dir: Path) -> None:
 
 def _is_in_image() -> bool:
     try:
-        return Path.cwd() == ROOT / _ETCD_HOME and (ROOT / IMAGE_DATA_DIR).is_dir()
+        return Path.cwd() == ROOT / _ETCD_HOME and probe.is_dir(ROOT / IMAGE_DATA_DIR)
     except OSError:
         return False
 
@@ -93,4 +94,4 @@ def _find_data(directory: Path, depth: int) -> Iterator[tuple[Path, bool]]:
 
 def _has_files(member_dir: Path) -> bool:
     os.listdir(member_dir)  # Unlike `glob`, this raises PermissionError.
-    return any(member_dir.glob("wal/*.wal")) or (member_dir / "snap" / "db").exists()
+    return any(member_dir.glob("wal/*.wal")) or probe.exists(member_dir / "snap" / "db")

@@ -2,6 +2,7 @@
 
 import importlib.util
 import io
+import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import redirect_stdout, suppress
@@ -33,7 +34,7 @@ _DONE: Final = (
 def load_core(name: str) -> Callable[..., Core]:
     """Load the `Core` class from a file. Raises LabError if the class cannot be imported."""
     path = Path(name)
-    if not path.is_file():
+    if not os.path.isfile(path):
         raise LabError(f"no file {name!r}; `new {name}` creates a skeleton")
     # Use a prefixed name, so that a file called `raft.py` does not shadow a real module.
     module_name = f"core_of_reader_{path.stem}"

@@ -80,6 +80,18 @@ def test_private_directory_is_assumed_to_have_data(root, monkeypatch, unreadable
         start_with_defaults(root)
 
 
+def test_private_directory_inside_of_member_is_assumed_to_have_data(root, monkeypatch):
+    def stat(path, *, original=os.stat, **options):
+        if Path(path).parent.name == "snap":
+            raise PermissionError
+        return original(path, **options)
+
+    with_data(root / "etcd-data", "snap/db")
+    monkeypatch.setattr(os, "stat", stat)
+    with pytest.raises(BootstrapError, match="etcd-data, which this user cannot read"):
+        start_with_defaults(root)
+
+
 @pytest.mark.parametrize(
     ("places", "mounted", "expected"),
     [

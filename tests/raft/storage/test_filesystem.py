@@ -145,6 +145,16 @@ def test_unlistable_directory_is_not_treated_as_empty(tmp_path: Path) -> None:
         files.list_directory(tmp_path / "a")
 
 
+@needs_linux("its limit on names")
+def test_path_that_cannot_be_examined_is_not_treated_as_missing(tmp_path: Path) -> None:
+    files = DiskFiles()
+    (tmp_path / "a").touch()
+    found = [files.is_directory(tmp_path / name) for name in (".", "a", "a/b", "missing")]
+    assert found == [True, False, False, False]
+    with pytest.raises(OSError, match="too long"):
+        files.is_directory(tmp_path / ("a" * 300))
+
+
 @needs_linux("/proc")
 def test_parent_of_mount_point_is_not_flushed(tmp_path: Path) -> None:
     assert DiskFiles().may_be_new(tmp_path)

@@ -14,6 +14,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import Replacement
 from pyetcd.client import sandbox
 from pyetcd.client.v3.settings.snapshot import Snapshot
@@ -51,7 +52,7 @@ class CacheFile:
         """Replace the file, unless another process has already saved these or newer settings."""
         try:
             self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            if self.path.exists() and not self.path.is_file():
+            if probe.exists(self.path) and not probe.is_file(self.path):
                 raise OSError("it is not a regular file")
             with _locking(self.path.parent) as is_locked:
                 saved = None

@@ -1,0 +1,41 @@
+"""Tests what is at a path, and raises OSError if that cannot be found out.
+
+The methods of `Path` return False in that case, so data on a failing disk or in another user's
+directory would look as if it did not exist. Use `os.path` where that does no harm.
+"""
+
+import errno
+import stat
+from pathlib import Path
+from typing import Final
+
+_ABSENT: Final = frozenset((errno.ENOENT, errno.ENOTDIR, errno.ELOOP))
+# On Windows, an empty drive, an invalid name, and a loop of links
+_ABSENT_ON_WINDOWS: Final = frozenset((21, 123, 1921))
+
+
+def exists(path: Path) -> bool:
+    return _mode(path) is not None
+
+
+def is_dir(path: Path) -> bool:
+    return stat.S_ISDIR(_mode(path) or 0)
+
+
+def is_file(path: Path) -> bool:
+    return stat.S_ISREG(_mode(path) or 0)
+
+
+def is_symlink(path: Path) -> bool:
+    return stat.S_ISLNK(_mode(path, follow_symlinks=False) or 0)
+
+
+def _mode(path: Path, *, follow_symlinks: bool = True) -> int | None:
+    try:
+        return path.stat(follow_symlinks=follow_symlinks).st_mode
+    except OSError as error:
+        if error.errno in _ABSENT or getattr(error, "winerror", 0) in _ABSENT_ON_WINDOWS:
+            return None
+        raise
+    except ValueError:  # No file can have this name.
+        return None

@@ -1,0 +1,44 @@
+"""A path that cannot be examined is neither present nor missing."""
+
+import errno
+import os
+import sys
+
+import pytest
+
+from pyetcd.base.system import probe
+
+TESTS = probe.exists, probe.is_dir, probe.is_file, probe.is_symlink
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="needs symbolic links")
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        (".", {"exists", "is_dir"}),
+        ("file", {"exists", "is_file"}),
+        ("link", {"exists", "is_file", "is_symlink"}),
+        ("loop", {"is_symlink"}),
+        ("missing", set()),
+        ("file/below", set()),
+        ("zero\0byte", set()),
+    ],
+)
+def test_each_kind_of_path_is_recognized(tmp_path, name, expected):
+    (tmp_path / "file").touch()
+    (tmp_path / "link").symlink_to("file")
+    (tmp_path / "loop").symlink_to("loop")
+    assert {test.__name__ for test in TESTS if test(tmp_path / name)} == expected
+
+
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EIO])
+@pytest.mark.parametrize("test", TESTS)
+def test_failure_is_raised_while_it_lasts(tmp_path, monkeypatch, test, code):
+    def fail(*_arguments, **_options):
+        raise OSError(code, "imitated")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", fail)
+        with pytest.raises(OSError, match="imitated"):
+            test(tmp_path / "missing")
+    assert not test(tmp_path / "missing")

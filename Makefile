@@ -176,7 +176,7 @@ test-wine: $(TOOLS)
 
 # What CI leaves out to stay within 60 minutes. RELEASING.md says which tests belong here.
 test-extended: $(TOOLS) test-wheel test-pure test-imitated-mac test-wine
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin --exclude scripts/archive/certifi.py
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 -p raft -p pyetcd -p examples --exclude '/test_|examples/web'
 	$(BIN)/python -m scripts.laptops --wine --only quick
 	$(MAKE) test-extended-suite

@@ -115,13 +115,16 @@ def _members(path: str, value: object) -> Iterator[str]:
         parameters = inspect.signature(function).parameters.values()
     except TypeError, ValueError:  # written in C
         return
+    # Each version of Python describes more methods of `dict`, which does not make them need more.
+    is_builtin = getattr(function, "__objclass__", None) is dict
     for position, parameter in enumerate(parameters):
         if parameter.kind is parameter.VAR_KEYWORD:
             continue
         by_name = parameter.kind is parameter.KEYWORD_ONLY
         yield f"{path}({parameter.name}{'=' if by_name else f' at {position}'})"
         if parameter.default is parameter.empty and parameter.kind is not parameter.VAR_POSITIONAL:
-            yield f"{path}{NEEDS}{parameter.name}"
+            if not is_builtin:
+                yield f"{path}{NEEDS}{parameter.name}"
         elif parameter.default is not parameter.empty:
             yield f"{path}({parameter.name}) defaults to {_show(parameter.default)}"
 

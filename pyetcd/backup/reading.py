@@ -190,7 +190,9 @@ def _has_files(directory: Path, pattern: str, beginning: bytes) -> bool:
     This checks the magic bytes, because etcd uses the same file names.
     """
     return despite_deletions(
-        lambda: any(first_bytes(path).startswith(beginning) for path in directory.glob(pattern))
+        lambda: any(
+            first_bytes(path).startswith(beginning) for path in probe.matching(directory, pattern)
+        )
     )
 
 

@@ -349,7 +349,7 @@ def check_stopped(log: Path) -> None:
     """Raise ValueError if a member has locked its log."""
     if sys.platform == "win32":
         return  # On Windows, reading a locked file fails anyway.
-    for path in log.glob("*.wal"):
+    for path in probe.matching(log, "*.wal"):
         with path.open("rb") as file:
             try:
                 # etcd 2 locks with flock, and etcd 3 with fcntl.
@@ -363,7 +363,7 @@ def check_stopped(log: Path) -> None:
 
 def _find_snapshot(directory: Path) -> Snapshot:
     """Return the newest undamaged v2 store snapshot, or an empty snapshot if there is none."""
-    for path in sorted(directory.glob("*.snap"), reverse=True):
+    for path in sorted(probe.matching(directory, "*.snap"), reverse=True):
         try:
             file = SnapshotFile.decode(path.read_bytes())
             if file.data and file.crc == crc32c(file.data):

@@ -13,6 +13,7 @@ from typing import Final
 
 from crc32c import crc32c
 
+from pyetcd.base.system import probe
 from pyetcd.protocol.messages import DecodeError
 from pyetcd.protocol.messages.storage import LogEntry, LogMetadata, LogRecord
 
@@ -31,7 +32,7 @@ _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 
 def has_log(directory: Path) -> bool:
     """Return whether a directory has log files of etcd, which are named like ours."""
-    for path in directory.glob("*.wal"):
+    for path in probe.matching(directory, "*.wal"):
         with path.open("rb") as file:
             if _FIRST_RECORD.match(file.read(_SECTOR_BYTES)):
                 return True

@@ -222,7 +222,7 @@ class _Connection(TrackedTls):
             context.connections.open.add(transport)
 
     def _read_chain(self, context: CheckedContext, certificate: Certificate) -> Chain | None:
-        # Use the private `_sslobj`, because the chains are not public before Python 3.13.
+        # Use the private `_sslobj`, because the public chains cannot be decoded with `get_info`.
         tls = self._sslobj  # type: ignore[attr-defined]
         fingerprint = hashlib.sha256(self.getpeercert(binary_form=True) or b"").digest()
         if self.session_reused:

@@ -1,6 +1,6 @@
 """Tests what is at a path, and raises OSError if that cannot be found out.
 
-The methods of `Path` return False in that case, so data on a failing disk or in another user's
+The methods of `Path` find nothing in that case, so data on a failing disk or in another user's
 directory would look as if it did not exist. Use `os.path` where that does no harm.
 """
 
@@ -28,6 +28,14 @@ def is_file(path: Path) -> bool:
 
 def is_symlink(path: Path) -> bool:
     return stat.S_ISLNK(_mode(path, follow_symlinks=False) or 0)
+
+
+def matching(directory: Path, pattern: str) -> list[Path]:
+    """Return the entries whose names match a pattern, or none if there is no such directory."""
+    try:
+        return [path for path in directory.iterdir() if path.match(pattern)]
+    except FileNotFoundError, NotADirectoryError:
+        return []
 
 
 def _mode(path: Path, *, follow_symlinks: bool = True) -> int | None:

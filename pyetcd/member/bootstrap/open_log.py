@@ -144,7 +144,7 @@ def _remove_unused_log(disk: raft.DiskStorage, storage: raft.StorageConfig) -> N
     """Undo a first start that the cluster refuses, so that the member can join as an empty one."""
     disk.close()
     with raft.lock_storage(storage):
-        for path in sorted(storage.wal_path.glob("*.wal"), reverse=True):
+        for path in sorted(probe.matching(storage.wal_path, "*.wal"), reverse=True):
             remove(path)
         flush_directory(storage.wal_path)
 

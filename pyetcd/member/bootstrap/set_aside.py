@@ -26,7 +26,7 @@ _SEGMENTS: Final = 4
 
 
 def has_snapshots(storage: raft.StorageConfig) -> bool:
-    return any(storage.snapshot_path.glob("*.snap"))
+    return any(probe.matching(storage.snapshot_path, "*.snap"))
 
 
 def require_space(storage: raft.StorageConfig) -> None:
@@ -85,7 +85,9 @@ def list_copies(storage: raft.StorageConfig) -> list[Path]:
 
 
 def _files(directory: Path) -> list[Path]:
-    return sorted(path for path in directory.glob("*") if path.suffix in (".snap", ".wal"))
+    return sorted(
+        path for path in probe.matching(directory, "*") if path.suffix in (".snap", ".wal")
+    )
 
 
 def _move_files(source: Path, target: Path) -> None:

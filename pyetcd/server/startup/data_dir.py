@@ -65,7 +65,7 @@ def used_as(data_dir: Path) -> Use:
 def needs_conversion(storage: StorageConfig) -> bool:
     """Return whether a log is from pyetcd 0.1, or its conversion was interrupted by a crash."""
     return probe.exists(storage.directory / CONVERTED) or any(
-        first_bytes(path) == _OLD_LOG for path in storage.wal_path.glob("*.wal")
+        first_bytes(path) == _OLD_LOG for path in probe.matching(storage.wal_path, "*.wal")
     )
 
 

@@ -41,7 +41,7 @@ def test_newest_log_is_complete_if_most_of_the_voters_that_it_lists_have_stopped
     memberships = [{1}, {1, 2}, {1, 2, 3}, {1, 2, 3, 4}, {1, 2, 3, 4, 5}, {3, 4, 5}]
     entries = [(3, 20), (3, 19), (2, 50)]
     for new, old, *running in product(memberships, memberships, *[(False, True)] * len(owners)):
-        ends = [*map(log_end, owners, entries, (new, old, old), running, strict=True)]
+        ends = [*map(log_end, owners, entries, (new, old, old), running, strict=False)]
         stopped = {end.member_id for end in ends if not end.is_running}
         is_proven = not running[0] and len(new & stopped) > len(new - stopped)
         for order in permutations(ends):

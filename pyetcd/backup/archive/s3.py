@@ -40,6 +40,8 @@ log = logging.getLogger(logger_name(__name__))
 # possible, because the current part is held in memory.
 _PART_BYTES: Final = 5 << 20
 _MAX_PARTS: Final = 10_000
+# A read that times out loses what it has received, so a download must get this far between stalls.
+_READ_BYTES: Final = 64 << 10
 # The maximum number of keys in one page of an S3 listing
 _PAGE_KEYS: Final = 1000
 # The name suffixes of directory buckets and their access points
@@ -272,7 +274,7 @@ class _Download:
             response = client.get_object(**self._key, **span)
             self._etag, self._length = response.get("ETag", ""), response.get("ContentLength", 0)
         with closing(response["Body"]) as body:
-            shutil.copyfileobj(body, self._file)
+            shutil.copyfileobj(body, self._file, _READ_BYTES)
 
     def _get_rest(self, client: Any) -> Any:
         """Return a response that continues the file, or None if the download has to start over."""

@@ -154,9 +154,11 @@ def test_lost_member_waits_until_earlier_releases_are_upgraded(tmp_path: Path) -
     sources = extract(RELEASES["1.0.0-edbdab7"])
     if sources is None:
         pytest.skip("git does not have release 1.0")
+    # That release needs this flag, which some Pythons lack. No kill reveals a missing sync.
+    (tmp_path / "sitecustomize.py").write_text("import os; vars(os).setdefault('RWF_DSYNC', 0)")
     cluster = Cluster(tmp_path)
     for member in cluster.members:
-        member.environment["PYTHONPATH"] = str(sources)
+        member.environment["PYTHONPATH"] = f"{sources}:{tmp_path}"
     with cluster:
         first, second, lost = cluster.members
         assert first.put("before", "1").status == 201

@@ -127,5 +127,5 @@ def test_recommended_cluster_accepts_its_quota_while_s3_rejects_uploads(tmp_path
         with cluster:
             wait_for(lambda: "AccessDenied" in cluster.leader().log or None, 60, "a failed backup")
             filled = fill(cluster, 1000, writers=2)
-    assert filled.accepted >= 0.9 * filled.quota > 10 << 20
+    assert filled.accepted >= 0.9 * filled.quota > 8 << 20
     assert filled.peak < 128 << 20

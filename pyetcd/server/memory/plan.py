@@ -20,7 +20,7 @@ MIN_HEADROOM_BYTES: Final = 64 << 20
 # The least that the process itself needs. TLS, peers and backups add about a third.
 PROCESS_BYTES: Final = 24 << 20
 # What backups to S3 add to that: the library, and the parts that are being uploaded
-S3_BYTES: Final = 26 << 20
+S3_BYTES: Final = 29 << 20
 # The quota counts about this share of the memory that small keys need.
 COUNTED_SHARE: Final = 0.85
 # The operating system gets a quarter of a machine's memory, within these bounds.

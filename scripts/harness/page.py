@@ -57,6 +57,11 @@ _SECONDS: Final = 40.0
 _ENDED: Final = "@@ended@@"
 # The terminal of all blocks of Python.
 _PYTHON: Final = "python"
+# `python -m asyncio` without its line editor, which takes each line of a pipe for a whole statement
+_PROMPT: Final = (
+    "import runpy, sys; sys.modules['_pyrepl'] = None;"
+    " runpy.run_module('asyncio', run_name='__main__')"
+)
 # The errors for a process that has exited since it was listed
 _HAS_EXITED: Final = (FileNotFoundError, ProcessLookupError)
 BASH: Final = ("bash",)
@@ -160,7 +165,7 @@ class Terminal:
         kept = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
         programs = Path(sys.executable).parent
         kept["PATH"] = f"{programs}:{kept['PATH']}"
-        program = {"": [*shell, "-e"], _PYTHON: ["python", "-u", "-m", "asyncio"]}
+        program = {"": [*shell, "-e"], _PYTHON: ["python", "-u", "-c", _PROMPT]}
         self._process = subprocess.Popen(
             network.enter(program.get(name, [*shell])),
             cwd=directory,

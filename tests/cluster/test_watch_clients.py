@@ -74,12 +74,15 @@ def test_closed_watches_leak_no_memory_or_descriptors(member: Member) -> None:
     def settled() -> bool:
         return watchers(member) == 0 and len(member.descriptors()) <= descriptors
 
-    asyncio.run(watch_and_leave(member, AT_ONCE))  # allocates everything that is allocated once
+    def come_and_go() -> None:
+        for _ in range(WATCHES // AT_ONCE):
+            asyncio.run(watch_and_leave(member, AT_ONCE))
+
+    come_and_go()  # The heap needs this many rounds to reach its size.
     wait_for(lambda: watchers(member) == 0, 10, "the first watches to end")
     descriptors = len(member.descriptors())
     before = resident_kib(member)
-    for _ in range(WATCHES // AT_ONCE):
-        asyncio.run(watch_and_leave(member, AT_ONCE))
+    come_and_go()
     wait_for(settled, 10, "watches and connections to end")
     assert resident_kib(member) - before < SLACK_KIB
     assert member.put("dir/0", "x").status == 201

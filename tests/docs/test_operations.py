@@ -78,6 +78,6 @@ def test_image_user_is_numeric() -> None:
 
 
 def test_image_has_the_public_cas() -> None:
-    """Debian's slim image has none, and TLS without a CA file depends on them."""
+    """Python's images have them, unlike Debian's, and TLS without a CA file depends on them."""
     last_stage = (ROOT / "Containerfile").read_text().rpartition("\nFROM ")[2]
-    assert re.search(r"apt-get install [^&]* ca-certificates ", last_stage)
+    assert last_stage.startswith("python:")

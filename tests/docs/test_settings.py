@@ -132,7 +132,7 @@ class Runserver(Program):
             return False
 
         wait_for(edit, SECONDS, "the reload")
-        wait_for(lambda: self.count("Starting development") > reloads + 1, SECONDS, "the start")
+        wait_for(lambda: self.count("development server at") > reloads + 1, SECONDS, "the start")
 
 
 class Command(Program):

@@ -17,15 +17,18 @@ pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(1800)]
 ALLOWED = re.compile(
     "|".join([*MODULES, r"pyetcd\.(client\.(errors|v3)|ctl\.main|(protocol|testing)\..*)"])
 )
+METHOD = "pyetcd/client/v3/test_blocking.py::test_method"
 # By release, the tests that a deliberate change in the next one has outdated
 CHANGED: dict[str, tuple[str, ...]] = {
-    # These run for each method of the client, and do not know that a new one is written by hand.
-    "1.10.0": tuple(
-        f"pyetcd/client/v3/test_blocking.py::test_method_{name}[register_service]"
-        for name in (
-            "forwards_every_argument",
-            "has_the_same_parameters_and_a_docstring_of_its_own",
-        )
+    "1.10.0": (
+        # These run for each of the client's methods, and miss that a new one is written by hand.
+        f"{METHOD}_forwards_every_argument[register_service]",
+        f"{METHOD}_has_the_same_parameters_and_a_docstring_of_its_own[register_service]",
+        # These read the source, and do not expect type parameters in it.
+        f"{METHOD}_has_the_same_parameters_and_a_docstring_of_its_own[settings]",
+        f"{METHOD}_has_the_same_parameters_and_a_docstring_of_its_own[stm]",
+        # Debian's uWSGI runs Python 3.11.
+        "pyetcd/client/test_uwsgi_options.py",
     ),
 }
 

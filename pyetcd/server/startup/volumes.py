@@ -93,5 +93,6 @@ def _find_data(directory: Path, depth: int) -> Iterator[tuple[Path, bool]]:
 
 
 def _has_files(member_dir: Path) -> bool:
-    os.listdir(member_dir)  # Unlike `glob`, this raises PermissionError.
-    return any(member_dir.glob("wal/*.wal")) or probe.exists(member_dir / "snap" / "db")
+    os.listdir(member_dir)  # Raises PermissionError even if the directory can be searched.
+    has_log = any(probe.matching(member_dir / "wal", "*.wal"))
+    return has_log or probe.exists(member_dir / "snap" / "db")

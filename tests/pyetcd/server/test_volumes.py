@@ -92,6 +92,18 @@ def test_private_directory_inside_of_member_is_assumed_to_have_data(root, monkey
         start_with_defaults(root)
 
 
+def test_private_log_directory_is_assumed_to_have_data(root, monkeypatch):
+    def scandir(path, original=os.scandir):
+        if Path(path).name == "wal":
+            raise PermissionError
+        return original(path)
+
+    with_data(root / "etcd-data")
+    monkeypatch.setattr(os, "scandir", scandir)
+    with pytest.raises(BootstrapError, match="etcd-data, which this user cannot read"):
+        start_with_defaults(root)
+
+
 @pytest.mark.parametrize(
     ("places", "mounted", "expected"),
     [

@@ -38,11 +38,16 @@ def matching(directory: Path, pattern: str) -> list[Path]:
         return []
 
 
+def means_absent(error: OSError) -> bool:
+    """Return whether an error shows that a path leads nowhere, and not just that access failed."""
+    return error.errno in _ABSENT or getattr(error, "winerror", 0) in _ABSENT_ON_WINDOWS
+
+
 def _mode(path: Path, *, follow_symlinks: bool = True) -> int | None:
     try:
         return path.stat(follow_symlinks=follow_symlinks).st_mode
     except OSError as error:
-        if error.errno in _ABSENT or getattr(error, "winerror", 0) in _ABSENT_ON_WINDOWS:
+        if means_absent(error):
             return None
         raise
     except ValueError:  # No file can have this name.

@@ -77,15 +77,14 @@ def _refuse(data_dir: Path, places: Iterable[Path], advice: str) -> None:
 
 
 def _find_data(directory: Path, depth: int) -> Iterator[tuple[Path, bool]]:
-    """Yield each data directory with True, and each private one, as etcd's are, with False."""
+    """Yield each data directory with True, and each one that cannot be read with False."""
     try:
         names = sorted(os.listdir(directory))
         if "member" in names and _has_files(directory / "member"):
             yield directory, True
-    except PermissionError:
-        yield directory, False
-        return
-    except OSError:
+    except OSError as error:
+        if not probe.means_absent(error):
+            yield directory, False
         return
     for name in names:
         if depth and name not in _IGNORED and not name.startswith("."):

@@ -1,5 +1,6 @@
 """A member does not start empty beside its data. `make test-containers` uses the real image."""
 
+import errno
 import os
 from pathlib import Path
 
@@ -102,6 +103,32 @@ def test_private_log_directory_is_assumed_to_have_data(root, monkeypatch):
     monkeypatch.setattr(os, "scandir", scandir)
     with pytest.raises(BootstrapError, match="etcd-data, which this user cannot read"):
         start_with_defaults(root)
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.ENOTCONN])
+@pytest.mark.parametrize("failing", ["etcd-data", "member"])
+def test_failing_volume_is_assumed_to_have_data_until_it_recovers(root, monkeypatch, failing, code):
+    def listdir(path, original=os.listdir):
+        if Path(path).name == failing:
+            raise OSError(code, "imitated")
+        return original(path)
+
+    (root / "etcd-data" / "member").mkdir()
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "listdir", listdir)
+        with pytest.raises(BootstrapError, match="etcd-data, which this user cannot read"):
+            start_with_defaults(root)
+    assert start_with_defaults(root) == ""
+
+
+def test_files_and_broken_links_on_a_volume_are_not_data(root):
+    volume = root / "etcd-data"
+    (volume / "notes").touch()
+    (volume / "dangling").symlink_to("missing")
+    (volume / "loop").symlink_to("loop")
+    (volume / "other").mkdir()
+    (volume / "other" / "member").touch()
+    assert start_with_defaults(root) == ""
 
 
 @pytest.mark.parametrize(

@@ -100,7 +100,7 @@ class Records:
     streams: list[Stream] = field(default_factory=list)
     # For each member, the duration of each write that it acknowledged, in order
     service: list[list[Span]] = field(default_factory=list)
-    # The revision at which each key of a gRPC caller that gave up was unlocked
+    # For each key that a gRPC caller has unlocked, a revision that was committed before its request
     unlocked: dict[bytes, int] = field(default_factory=dict)
     # The attempts that timed out or were cancelled
     abandoned: int = 0

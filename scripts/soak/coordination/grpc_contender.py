@@ -91,16 +91,18 @@ class GrpcContender:
     async def _clean_up(self, name: bytes, won: LeaderKey | None) -> None:
         """Release the lock or leave its queue, either by deleting the key or with the lease."""
         stage = self._stage
+        # The response's revision may be that of a late write, which the deletion could not see.
+        committed = stage.records.holds[-1].revision if stage.records.holds else 0
         if not self._reuses_leases or stage.random.random() < 0.2:
             await self._insist("Lease.LeaseRevoke", LeaseRevokeRequest(self._lease))
             self._lease = 0
         elif won is not None and won.rev:
-            response = await self._insist("Election.Resign", ResignRequest(won))
-            stage.records.unlocked[won.key] = response.header.revision
+            await self._insist("Election.Resign", ResignRequest(won))
+            stage.records.unlocked[won.key] = max(committed, won.rev)
         else:
             key = b"%b/%x" % (name, self._lease)
-            response = await self._insist("Lock.Unlock", UnlockRequest(key))
-            stage.records.unlocked[key] = response.header.revision
+            await self._insist("Lock.Unlock", UnlockRequest(key))
+            stage.records.unlocked[key] = committed
             if won is None:
                 # The lease stays alive but unused, so no later call can hide a leftover key.
                 self._lease = 0

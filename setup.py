@@ -40,7 +40,7 @@ def version():
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=True)
         commit, _, tags = done.stdout.strip().partition(" ")
-    except OSError, subprocess.CalledProcessError:
+    except (OSError, subprocess.CalledProcessError):
         return number
     return number if f"tag: v{number}" in tags.split(", ") else f"{number}+g{commit}"
 

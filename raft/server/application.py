@@ -7,6 +7,7 @@ whose meaning is unambiguous, and rejects the rest before they can corrupt the s
 import inspect
 import logging
 import weakref
+from annotationlib import Format
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
@@ -283,7 +284,9 @@ def _find_use(application: object) -> _Use:
 def _wants_context(apply: Any) -> bool:
     """Return whether `apply` has a second required parameter."""
     try:
-        parameters = inspect.signature(apply).parameters.values()
+        parameters = inspect.signature(
+            apply, annotation_format=Format.FORWARDREF
+        ).parameters.values()
     except TypeError, ValueError:
         return False  # Some C functions have no signature.
     kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)

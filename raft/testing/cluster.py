@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+from annotationlib import Format
 from collections.abc import Callable, Collection
 from functools import partial
 from pathlib import Path
@@ -267,7 +268,7 @@ class Cluster[A]:
 
 def _requires_argument(factory: Callable[..., object]) -> bool:
     try:
-        inspect.signature(factory).bind()
+        inspect.signature(factory, annotation_format=Format.FORWARDREF).bind()
     except TypeError:
         return True
     except ValueError:

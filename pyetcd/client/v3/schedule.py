@@ -12,6 +12,7 @@ import logging
 import math
 import os
 import socket
+from annotationlib import Format
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -42,7 +43,9 @@ def check_takes_leadership(function: Callable[[Lock], object]) -> None:
     """Raise TypeError now for a function that would use up each of its runs with one."""
     with suppress(ValueError):  # Some built-in functions have no signature.
         try:
-            inspect.signature(function, follow_wrapped=False).bind(None)
+            inspect.signature(
+                function, follow_wrapped=False, annotation_format=Format.FORWARDREF
+            ).bind(None)
         except TypeError:
             raise TypeError(
                 "the job must take one argument, the leadership, as in `def report(leadership):`"

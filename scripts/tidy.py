@@ -49,10 +49,13 @@ MAKE = re.compile(r"(?:`|^\s{4,}|^\$ )make(?: \w+=\S+)* ([a-z][a-z0-9-]*)")
 JAVASCRIPT_IT = re.compile(r"\b(?:const|let) it\b|\bit\b(?:[\w, \]]*\))? =>")
 # A method of `Path` that hides errors. Those of `os.DirEntry` raise them.
 BLIND_TEST = re.compile(
-    r"(?:\bPath|(?<!\bentry)(?=\.\w+\(\)))\.(exists|is_dir|is_file|is_symlink)\b"
+    r"(?:\bPath|(?<!\bentry)(?=\.\w+\(\)|\.r?glob\())\.(exists|is_dir|is_file|is_symlink|r?glob)\b"
 )
-# It can use only the standard library, and a file that it overlooks is fetched again.
-MAY_BE_BLIND = "pyetcd/backup/fetching.py"
+MAY_BE_BLIND = (
+    "pyetcd/base/system/probe.py",
+    # It can use only the standard library, and a file that it overlooks is fetched again.
+    "pyetcd/backup/fetching.py",
+)
 
 
 def stray_files(root: Path) -> Iterator[str]:
@@ -131,7 +134,7 @@ def scopes_with(name: str, scope: SymbolTable) -> Iterator[int]:
 def blind_path_tests(root: Path) -> Iterator[str]:
     """Find tests that would take a file that cannot be examined for a missing one."""
     for path in sorted(path for folder in PACKAGES for path in (root / folder).rglob("*.py")):
-        if path != root / MAY_BE_BLIND:
+        if path.relative_to(root).as_posix() not in MAY_BE_BLIND:
             for number, line in enumerate(path.read_text().splitlines(), start=1):
                 if found := BLIND_TEST.search(line):
                     yield (

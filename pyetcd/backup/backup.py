@@ -337,7 +337,7 @@ def _create(
 def digest_of(path: Path) -> str:
     """Return a checksum of a file, or of all files in a data directory except the audit log."""
     digest = hashlib.sha256()
-    paths = [path] if probe.is_file(path) else filter(probe.is_file, sorted(path.rglob("*")))
+    paths = [path] if probe.is_file(path) else sorted(probe.files_below(path))
     for each in paths:
         if each.is_relative_to(path / AUDIT_DIRECTORY):
             continue  # Moving these files away must not change the IDs of a restored cluster.

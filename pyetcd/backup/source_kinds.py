@@ -71,4 +71,4 @@ def _member_folder(path: Path) -> Path | None:
 
 
 def _members_below(path: Path) -> list[Path]:
-    return [folder / "member" for folder in sorted(path.glob("*")) if is_data_directory(folder)]
+    return [folder / "member" for folder in probe.visible(path, "*") if is_data_directory(folder)]

@@ -109,7 +109,7 @@ class _Takeover:
 
     def _convert(self) -> None:
         for root in self._roots:
-            if any(probe.is_file(path) for path in (root / ETCD_ORIGINAL).rglob("*")):
+            if any(probe.files_below(root / ETCD_ORIGINAL)):
                 raise ValueError(f"an earlier takeover left {root / ETCD_ORIGINAL}; move it away")
         times = self._modification_times()
         data = self._read()

@@ -48,8 +48,9 @@ def _prepare(storage: StorageConfig) -> None:
     assert found is not None, f"{storage.directory} is not from pyetcd 0.1"
     with stage(storage.directory, storage.wal_directory) as (data, wal):
         write_files(StorageConfig(data, wal), found.recovered, found.chunks)
-        for path in [*data.rglob("LOCK"), *(wal.rglob("LOCK") if wal else ())]:
-            remove(path)  # Don't replace the existing lock files, which this process holds.
+        for path in [*probe.files_below(data), *(probe.files_below(wal) if wal else ())]:
+            if path.name == "LOCK":
+                remove(path)  # Don't replace the existing lock files, which this process holds.
         # Rename `data` last, because its new name marks the converted files as complete.
         for directory in filter(None, (wal, data)):
             shutil.rmtree(directory.with_name(CONVERTED), ignore_errors=True)

@@ -136,7 +136,8 @@ class Draft:
 
     def files_in(self, folder: Path) -> list[Path]:
         """Return the files in a folder, except hidden ones, such as those that editors leave."""
-        paths = {*folder.glob("*"), *(path for path in self._changes if path.parent == folder)}
+        paths = {path for path in self._changes if path.parent == folder}
+        paths.update(probe.matching(folder, "*"))
         return sorted(
             path
             for path in paths

@@ -260,7 +260,7 @@ class ClusterFolder:
             *(self._folder_of(record.holder) for record in self.state.certificates),
         }
         for pattern in ("*", f"{CLIENTS}/*"):
-            paths = self.path.glob(f"{pattern}/{client_folder.CERTIFICATE}")
+            paths = probe.visible(self.path, f"{pattern}/{client_folder.CERTIFICATE}")
             known |= {path.parent for path in paths}
         found = sorted(
             folder
@@ -424,7 +424,7 @@ class ClusterFolder:
             if self.path / machine.name in folders:
                 self._generate_member(machine)
         for parent, listing in ((self.path, SHARED_SETTINGS), (self.path / CLIENTS, CLIENT_LIST)):
-            for key in sorted(parent.glob(f"*/{client_folder.KEY}")):
+            for key in probe.visible(parent, f"*/{client_folder.KEY}"):
                 if key.parent not in folders and self.draft.read(key):
                     is_revoked = listing == CLIENT_LIST and self.credentials.is_revoked(key.parent)
                     self.draft.note(

@@ -73,7 +73,7 @@ def prepare(word: str, flags: list[str], environ: MutableMapping[str, str]) -> C
 
 def is_running(folder: Path) -> bool:
     """Return whether `pyetcd start` is running the member with its data in this folder."""
-    for member_dir in folder.glob(f"{_PLACES[HOME]}/*/member"):
+    for member_dir in probe.visible(folder, f"{_PLACES[HOME]}/*/member"):
         try:
             with lock_storage(StorageConfig(member_dir.parent), any_format=True):
                 pass

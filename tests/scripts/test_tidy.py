@@ -99,6 +99,8 @@ def test_tidy_finds_stray_files_only_if_git_tracks_them(tmp_path: Path, capsys) 
         ("(path / 'a').exists()", True),
         ("path.is_symlink()", True),
         ("filter(Path.is_file, paths)", True),
+        ("path.glob('*')", True),
+        ("(path / 'a').rglob('*')", True),
         ("entry.is_dir()", False),
         ("node.is_dir", False),
         ("probe.exists(path) or os.path.exists(path)", False),

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.backup.errors import NotEnoughSpace
+from pyetcd.base.system import probe
 from pyetcd.base.system.files import Replacement, flush_directory, flush_file, remove
 from pyetcd.server.startup.data_dir import UNFINISHED
 
@@ -74,7 +75,7 @@ class Directory:
 
     def delete_abandoned(self, before: float) -> None:
         cluster = self._writer.partition("-")[0]
-        for path in self.path.glob(f"{cluster}-*{UNFINISHED}"):
+        for path in probe.visible(self.path, f"{cluster}-*{UNFINISHED}"):
             with suppress(FileNotFoundError):  # Another member may have just finished this upload.
                 if path.stat().st_mtime < before:
                     remove(path)

@@ -1,11 +1,12 @@
 """Tests what is at a path, and raises OSError if that cannot be found out.
 
 The methods of `Path` find nothing in that case, so data on a failing disk or in another user's
-directory would look as if it did not exist. Use `os.path` where that does no harm.
+directory would look as if it did not exist. Where that does no harm, use `os.path` or `visible`.
 """
 
 import errno
 import stat
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -36,6 +37,24 @@ def matching(directory: Path, pattern: str) -> list[Path]:
         return [path for path in directory.iterdir() if path.match(pattern)]
     except FileNotFoundError, NotADirectoryError:
         return []
+
+
+def files_below(directory: Path) -> Iterator[Path]:
+    """Yield the files at any depth, without entering links or private directories."""
+    try:
+        entries = matching(directory, "*")
+    except PermissionError:  # For example, every volume has a lost+found that only root can read.
+        return
+    for path in entries:
+        if is_file(path):
+            yield path
+        elif not is_symlink(path):
+            yield from files_below(path)
+
+
+def visible(directory: Path, pattern: str) -> list[Path]:
+    """Return the sorted paths that match a pattern, overlooking whatever cannot be examined."""
+    return sorted(directory.glob(pattern))
 
 
 def means_absent(error: OSError) -> bool:

@@ -142,7 +142,7 @@ def script_for(folder: ClusterFolder, machine: Machine) -> dict[str, bytes]:
 
 def choose_program(folder: ClusterFolder, source: Path) -> None:
     """Make `source` the program in the administrator's folder. Raises InitError or OSError."""
-    if wheels := sorted(source.glob("*.whl")):
+    if wheels := sorted(probe.matching(source, "*.whl")):
         program = {path.name: path.read_bytes() for path in wheels}
     elif probe.is_dir(source):
         program = _archive(source, folder)

@@ -81,7 +81,7 @@ def set_aside(storage: raft.StorageConfig) -> None:
 def list_copies(storage: raft.StorageConfig) -> list[Path]:
     """Return the directories that `set_aside` has created."""
     parents = {storage.directory, storage.snapshot_path, storage.wal_path}
-    return sorted(copy for parent in parents for copy in (parent / SET_ASIDE).glob("*"))
+    return sorted(copy for parent in parents for copy in probe.matching(parent / SET_ASIDE, "*"))
 
 
 def _files(directory: Path) -> list[Path]:

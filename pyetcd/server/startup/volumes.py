@@ -27,7 +27,7 @@ def require_no_data_elsewhere(data_dir: Path) -> None:
     """Raise BootstrapError if a takeover was probably meant for another directory."""
     places = [data_dir, *(ROOT / name for name in _VOLUMES)]
     # The default data directory is NAME.etcd in the working directory.
-    places += [*Path().glob("*.etcd"), *ROOT.glob("*.etcd")]
+    places += [*probe.visible(Path(), "*.etcd"), *probe.visible(ROOT, "*.etcd")]
     if _is_in_image():
         places += [ROOT / name for name in _OTHER_VOLUMES]
     if data_dir.name == "member":

@@ -42,6 +42,7 @@ from tests.pyetcd.backup.etcd_files import (
     write_v2_snapshot,
 )
 from tests.pyetcd.member_world import World, in_loop
+from tests.support.failing_directory import failing_directory
 from tests.support.platforms import needs_linux
 
 MEMORY = plan_for(1 << 32)
@@ -504,3 +505,18 @@ def test_link_to_another_file_system_counts_as_a_mount(monkeypatch) -> None:
     monkeypatch.setattr(takeover, "is_mount_point", lambda _: False)
     link = Mock(**{"stat.return_value.st_dev": 1, "parent.stat.return_value.st_dev": 2})
     assert takeover._is_on_another_mount(link)
+
+
+def test_files_of_an_earlier_takeover_are_kept_even_if_they_cannot_be_listed(tmp_path):
+    config = etcd_member(tmp_path)
+    earlier = config.data_dir / "etcd-original/member/snap/db"
+    earlier.parent.mkdir(parents=True)
+    earlier.write_bytes(b"earlier")
+    with failing_directory("etcd-original"), pytest.raises(OSError, match="imitated"):
+        take_over(config, MEMORY)
+    with pytest.raises(BootstrapError, match="an earlier takeover left"):
+        take_over(config, MEMORY)
+    assert earlier.read_bytes() == b"earlier"
+    earlier.unlink()
+    take_over(config, MEMORY)
+    assert read_member(storage_of(config)) is not None

@@ -7,10 +7,13 @@ import sys
 import pytest
 
 import raft
+from pyetcd.backup.backup import digest_of
 from pyetcd.backup.etcd import log as etcd_log
 from pyetcd.base.system import probe
-from pyetcd.member.bootstrap.set_aside import has_snapshots
+from pyetcd.deployment.draft import Draft
+from pyetcd.member.bootstrap.set_aside import has_snapshots, set_aside
 from pyetcd.server.startup.data_dir import needs_conversion
+from tests.support.failing_directory import failing_directory
 
 TESTS = probe.exists, probe.is_dir, probe.is_file, probe.is_symlink
 
@@ -61,6 +64,7 @@ def test_only_entries_that_match_are_listed(tmp_path):
         etcd_log.has_log,
         lambda directory: has_snapshots(raft.StorageConfig(directory)),
         lambda directory: needs_conversion(raft.StorageConfig(directory)),
+        lambda directory: Draft(directory).files_in(directory),
     ],
 )
 def test_directory_that_cannot_be_listed_is_not_taken_for_empty(tmp_path, monkeypatch, ask):
@@ -73,3 +77,40 @@ def test_directory_that_cannot_be_listed_is_not_taken_for_empty(tmp_path, monkey
         with pytest.raises(OSError, match="imitated"):
             ask(tmp_path)
     assert not ask(tmp_path)
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="needs symbolic links")
+def test_files_are_found_at_any_depth_but_not_behind_links_to_directories(tmp_path):
+    (tmp_path / "a/b").mkdir(parents=True)
+    for name in (".hidden", "a/b/file"):
+        (tmp_path / name).touch()
+    for name, target in (("linked", ".hidden"), ("again", "a"), ("dangling", "missing")):
+        (tmp_path / name).symlink_to(target)
+    expected = [tmp_path / name for name in (".hidden", "a/b/file", "linked")]
+    assert sorted(probe.files_below(tmp_path)) == expected
+    assert list(probe.files_below(tmp_path / "missing")) == []
+
+
+def test_digest_of_a_data_directory_skips_only_private_directories(tmp_path):
+    for name in ("wal", "lost+found"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "wal/0.wal").write_bytes(b"log")
+    digest = digest_of(tmp_path)
+    with failing_directory("wal"), pytest.raises(OSError, match="imitated"):
+        digest_of(tmp_path)
+    with failing_directory("lost+found", errno.EACCES):
+        assert digest_of(tmp_path) == digest
+
+
+def test_earlier_copy_that_cannot_be_listed_is_not_overwritten(tmp_path):
+    storage = raft.StorageConfig(tmp_path)
+    storage.wal_path.mkdir(parents=True)
+    log = storage.wal_path / "0000000000000000-0000000000000000.wal"
+    log.write_bytes(b"first")
+    set_aside(storage)
+    log.write_bytes(b"second")
+    with failing_directory("set-aside"), pytest.raises(OSError, match="imitated"):
+        set_aside(storage)
+    set_aside(storage)
+    copies = sorted(tmp_path.glob("set-aside/**/*.wal"))
+    assert [copy.read_bytes() for copy in copies] == [b"first", b"second"]

@@ -147,7 +147,7 @@ class DiskFiles:
         return _open_for_reading(path)
 
     def list_directory(self, path: Path) -> list[Path]:
-        # Avoid `Path.glob`, which returns nothing for an unreadable directory. A server would then
+        # Avoid `glob`, which returns nothing for an unreadable directory. A server would then
         # mistake the directory for a new one and replace its log.
         try:
             return [path / name for name in os.listdir(path)]

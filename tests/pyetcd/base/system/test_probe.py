@@ -3,16 +3,23 @@
 import errno
 import os
 import sys
+from pathlib import Path
 
 import pytest
 
 import raft
 from pyetcd.backup.backup import digest_of
 from pyetcd.backup.etcd import log as etcd_log
+from pyetcd.backup.etcd.files import read_data_dir
 from pyetcd.base.system import probe
+from pyetcd.config import parse
 from pyetcd.deployment.draft import Draft
 from pyetcd.member.bootstrap.set_aside import has_snapshots, set_aside
-from pyetcd.server.startup.data_dir import needs_conversion
+from pyetcd.member.bootstrap.succession import check_conflict
+from pyetcd.member.bootstrap.yielding import check_yield
+from pyetcd.server.startup.data_dir import CONFLICT, needs_conversion
+from pyetcd.v3.store import Store
+from tests.pyetcd.backup.etcd_files import write_database, write_log
 from tests.support.failing_directory import failing_directory
 
 TESTS = probe.exists, probe.is_dir, probe.is_file, probe.is_symlink
@@ -114,3 +121,41 @@ def test_earlier_copy_that_cannot_be_listed_is_not_overwritten(tmp_path):
     set_aside(storage)
     copies = sorted(tmp_path.glob("set-aside/**/*.wal"))
     assert [copy.read_bytes() for copy in copies] == [b"first", b"second"]
+
+
+def fail_at(patch: pytest.MonkeyPatch, name: str, *functions: str) -> None:
+    """Make these functions of `os` fail for each path that ends with `name`."""
+
+    def failing(function):
+        def call(path, **options):
+            if not isinstance(path, int) and Path(path).name == name:
+                raise OSError(errno.EIO, "imitated")
+            return function(path, **options)
+
+        return call
+
+    for function in functions:
+        patch.setattr(os, function, failing(getattr(os, function)))
+
+
+@pytest.mark.parametrize("failure", [("db", "stat"), ("snap", "scandir", "listdir")])
+def test_data_of_etcd_is_not_read_without_its_database_or_snapshots(tmp_path, monkeypatch, failure):
+    write_database(tmp_path, Store(), raft_index=0)
+    write_log(tmp_path, [])
+    read_data_dir(tmp_path)
+    with monkeypatch.context() as patch:
+        fail_at(patch, *failure)
+        with pytest.raises(OSError, match="imitated"):
+            read_data_dir(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("check", "marker"), [(check_conflict, CONFLICT), (check_yield, "yielded")]
+)
+def test_member_does_not_start_while_a_marker_may_forbid_it(tmp_path, monkeypatch, check, marker):
+    config = parse(["--data-dir", str(tmp_path)], {})
+    with monkeypatch.context() as patch:
+        fail_at(patch, marker, "stat")
+        with pytest.raises(OSError, match="imitated"):
+            check(config)
+    check(config)

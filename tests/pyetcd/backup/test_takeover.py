@@ -157,6 +157,23 @@ def test_takeover_continues_after_a_failure_at_any_step(
     assert outcomes == {False, True}
 
 
+def test_converted_files_that_cannot_be_examined_are_not_discarded(tmp_path, monkeypatch) -> None:
+    config, stat = etcd_member(tmp_path), os.stat
+    staged = config.data_dir / ".takeover" / "new" / "member" / "snap"
+
+    def fail_at_the_end(path, **options):
+        if path == staged and (config.data_dir / "etcd-original").exists():
+            raise OSError(errno.EIO, "imitated")
+        return stat(path, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", fail_at_the_end)
+        with pytest.raises(OSError, match="imitated"):
+            take_over(config, MEMORY)
+    take_over(config, MEMORY)
+    assert_converted(config)
+
+
 def test_flag_changes_nothing_without_data_of_etcd(tmp_path: Path, caplog, monkeypatch) -> None:
     monkeypatch.setattr("pyetcd.server.startup.volumes.ROOT", tmp_path)
     monkeypatch.chdir(tmp_path)

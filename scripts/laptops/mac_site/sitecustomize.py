@@ -41,6 +41,7 @@ sys.modules["_scproxy"] = SimpleNamespace(
 _socket.TCP_KEEPALIVE = _socket.TCP_KEEPIDLE
 fcntl.F_FULLFSYNC, fcntl.fcntl = _F_FULLFSYNC, _fcntl
 del os.O_DIRECT
+os.process_cpu_count = os.cpu_count  # That of Linux calls `sched_getaffinity`.
 for module, prefixes in _MISSING.items():
     for name in dir(module):
         if name.startswith(tuple(prefixes.split())):

@@ -39,6 +39,7 @@ sys.modules["_scproxy"] = SimpleNamespace(
     _get_proxies=dict, _get_proxy_settings=lambda: {"exclude_simple": False}
 )
 _socket.TCP_KEEPALIVE = _socket.TCP_KEEPIDLE
+_socket.TCP_NOTSENT_LOWAT = 25  # macOS has the option, but some builds for Linux lack its name.
 fcntl.F_FULLFSYNC, fcntl.fcntl = _F_FULLFSYNC, _fcntl
 del os.O_DIRECT
 os.process_cpu_count = os.cpu_count  # That of Linux calls `sched_getaffinity`.

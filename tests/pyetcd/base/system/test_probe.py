@@ -1,5 +1,6 @@
 """A path that cannot be examined is neither present nor missing."""
 
+import ctypes
 import errno
 import os
 import sys
@@ -22,6 +23,7 @@ from pyetcd.v3.store import Store
 from tests.pyetcd.backup.etcd_files import write_database, write_log
 from tests.support.failing_directory import failing_directory
 
+IS_WINE = sys.platform == "win32" and hasattr(ctypes.windll.ntdll, "wine_get_version")
 TESTS = probe.exists, probe.is_dir, probe.is_file, probe.is_symlink
 
 
@@ -61,8 +63,14 @@ def test_failure_is_raised_while_it_lasts(tmp_path, monkeypatch, test, code):
 def test_only_entries_that_match_are_listed(tmp_path):
     for name in ("0.wal", "0.wal.tmp", "0.snap"):
         (tmp_path / name).touch()
-    found = [probe.matching(tmp_path / name, "*.wal") for name in (".", "missing", "0.snap")]
-    assert found == [[tmp_path / "0.wal"], [], []]
+    found = [probe.matching(tmp_path / name, "*.wal") for name in (".", "missing")]
+    assert found == [[tmp_path / "0.wal"], []]
+
+
+@pytest.mark.skipif(IS_WINE, reason="Wine reports an invalid name instead of a wrong kind of file")
+def test_file_has_no_entries(tmp_path):
+    (tmp_path / "0.wal").touch()
+    assert probe.matching(tmp_path / "0.wal", "*") == []
 
 
 @pytest.mark.parametrize(

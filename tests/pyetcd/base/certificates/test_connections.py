@@ -112,12 +112,13 @@ def test_resumed_session_is_checked_like_any_other(run: Run, site: Site, how: st
         plain = socket.create_connection(("127.0.0.1", port), timeout=10)
         return client.wrap_socket(plain, server_hostname="127.0.0.1", session=session)
 
-    def visit(port: int) -> None:
+    def visit(port: int, loop: asyncio.AbstractEventLoop) -> None:
         with connect(port, None) as first, connect(port, session := first.session) as resumed:
             resumed.sendall(b"x")
             assert resumed.session_reused
             assert resumed.recv(1) == b"x"
-            site.distrust(how, files, lost)
+            # Windows cannot replace a file while the loop is reading it.
+            loop.call_soon_threadsafe(site.distrust, how, files, lost)
             with suppress(ConnectionError, ssl.SSLEOFError):
                 assert resumed.recv(1) == b""
         with suppress(ConnectionError, ssl.SSLError), connect(port, session) as again:
@@ -126,7 +127,7 @@ def test_resumed_session_is_checked_like_any_other(run: Run, site: Site, how: st
 
     async def scenario() -> None:
         async with echo_port(own) as port:
-            await asyncio.to_thread(visit, port)
+            await asyncio.to_thread(visit, port, asyncio.get_running_loop())
 
     run(scenario())
 

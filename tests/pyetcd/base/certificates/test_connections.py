@@ -12,6 +12,7 @@ import pytest
 
 from pyetcd.base.certificates.files import TlsFiles
 from pyetcd.base.certificates.tls import Certificates
+from pyetcd.base.system.files import retry_while_held
 from pyetcd.proxy.forwarding import MaybeSent, Relay, TimeLimits, read_body
 from pyetcd.testing.certificates import Authority
 from raft.transport.dialing import open_stream
@@ -30,6 +31,11 @@ INTERVAL = 0.01
 def _poll_quickly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pyetcd.base.certificates.tls.RENEW_SECONDS", INTERVAL)
     monkeypatch.setattr("raft.transport.open_tls.SPREAD_SECONDS", 0)
+
+
+def replace_file(path: str, content: bytes) -> None:
+    """Windows refuses to replace a file while a thread is checking it for changes."""
+    retry_while_held(lambda: install(path, content))
 
 
 class Site:
@@ -51,9 +57,9 @@ class Site:
     def distrust(self, how: str, files: TlsFiles, unwanted: TlsFiles) -> None:
         """Make the owner of `files` reject a certificate of the old CA."""
         if how == "crl":
-            install(files.crl_file, crl(unwanted.cert_file))
+            replace_file(files.crl_file, crl(unwanted.cert_file))
         else:
-            install(files.trusted_ca_file, self.only_new)
+            replace_file(files.trusted_ca_file, self.only_new)
 
 
 @pytest.fixture
@@ -112,13 +118,12 @@ def test_resumed_session_is_checked_like_any_other(run: Run, site: Site, how: st
         plain = socket.create_connection(("127.0.0.1", port), timeout=10)
         return client.wrap_socket(plain, server_hostname="127.0.0.1", session=session)
 
-    def visit(port: int, loop: asyncio.AbstractEventLoop) -> None:
+    def visit(port: int) -> None:
         with connect(port, None) as first, connect(port, session := first.session) as resumed:
             resumed.sendall(b"x")
             assert resumed.session_reused
             assert resumed.recv(1) == b"x"
-            # Windows cannot replace a file while the loop is reading it.
-            loop.call_soon_threadsafe(site.distrust, how, files, lost)
+            site.distrust(how, files, lost)
             with suppress(ConnectionError, ssl.SSLEOFError):
                 assert resumed.recv(1) == b""
         with suppress(ConnectionError, ssl.SSLError), connect(port, session) as again:
@@ -127,7 +132,7 @@ def test_resumed_session_is_checked_like_any_other(run: Run, site: Site, how: st
 
     async def scenario() -> None:
         async with echo_port(own) as port:
-            await asyncio.to_thread(visit, port, asyncio.get_running_loop())
+            await asyncio.to_thread(visit, port)
 
     run(scenario())
 
@@ -208,7 +213,7 @@ async def test_ca_file_that_is_briefly_incomplete_costs_no_connection(site: Site
         own.stop()
         await own._check()
         for content in (site.only_new, site.both, site.both):
-            install(files.trusted_ca_file, content)
+            replace_file(files.trusted_ca_file, content)
             await own._check()
         assert await echoes(streams)
 

@@ -2,6 +2,7 @@
 const { readFileSync } = require("node:fs");
 const { text } = require("node:stream/consumers");
 const { setTimeout: sleep } = require("node:timers/promises");
+const tls = require("node:tls");
 const { Etcd3 } = require("etcd3");
 const { ConnectionPool } = require("etcd3/lib/connection-pool");
 
@@ -10,6 +11,11 @@ const TIMEOUT_MS = 5000;
 const INTERVAL_MS = 500;
 const URLS = process.argv.slice(2);
 const { KEY, CA_FILE, PASSWORD } = process.env;
+
+// grpc-js passes a member's IP address as the server name, which Node.js rejects. etcd3 has no
+// option that also changes this for its login. The certificate is still checked against the address.
+const connectTls = tls.connect;
+tls.connect = ({ servername, ...options }, ...rest) => connectTls(options, ...rest);
 
 function report(...words) {
   console.log(words.join(" ").replaceAll("\n", " "));

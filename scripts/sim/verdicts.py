@@ -187,12 +187,17 @@ class VerdictCheck:
             self._wait(_STEP_US)
 
     def _have_all_caught_up(self) -> bool:
-        """Return whether all members follow the leader and have applied its whole log."""
+        """Return whether all members follow the leader and have applied its whole log.
+
+        A member that has dropped entries while its disk was full must also have saved them in a
+        snapshot, because it cannot write its log or count towards the quorum until then.
+        """
         leader = self._cluster.leader()
         return leader is not None and all(
             (process := self._cluster.find(server_id)) is not None
             and process.core.leader == leader.server_id
             and process.core.applied_index == leader.core.log.last_index
+            and not process.core.log.has_gap
             for server_id in self._configuration.servers
         )
 

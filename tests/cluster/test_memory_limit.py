@@ -115,7 +115,8 @@ def test_recommended_cluster_accepts_its_quota_while_s3_rejects_uploads(tmp_path
     pytest.importorskip("boto3")
     if reason := hosts.why_not():
         pytest.skip(reason)
-    program = "from pyetcd import cli; cli.container_limit = lambda: 128 << 20; cli.main()"
+    # In 128 MiB, the quota is so close to its minimum that even a bloated member nearly fills it.
+    program = "from pyetcd import cli; cli.container_limit = lambda: 160 << 20; cli.main()"
     cluster = InitCluster(tmp_path)
     for member in cluster.members:
         member.command = cluster.hosts.enter([sys.executable, "-c", program])
@@ -128,5 +129,6 @@ def test_recommended_cluster_accepts_its_quota_while_s3_rejects_uploads(tmp_path
         with cluster:
             wait_for(lambda: "AccessDenied" in cluster.leader().log or None, 60, "a failed backup")
             filled = fill(cluster, 1000, writers=2)
-    assert filled.accepted >= 0.9 * filled.quota > 8 << 20
-    assert filled.peak < 128 << 20
+    # The uncompiled process falls 1 to 5 MiB short, depending on the state of its heap.
+    assert filled.accepted >= filled.quota - (10 << 20) > 24 << 20
+    assert filled.peak < 160 << 20

@@ -101,6 +101,8 @@ def test_backups_are_verified_copied_and_used(aged: Administrator, machines: Mac
     )
     assert aged.run("pyetcdctl get --print-value-only shop/stock") == "7\n"
     for host in HOSTS:
+        # A running member would save a newer backup if the next hour has just begun.
+        aged.on(host, "systemctl stop pyetcd")
         damage = "dd bs=1 seek=5000000 conv=notrunc"
         aged.on(host, f"echo damage | {damage} of=$(ls {BACKUP_DIR}/*.db | tail -n 1)")
     assert "using the backup before it" in aged.run("pyetcd apply --restore")

@@ -21,11 +21,12 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.version import IS_COMPILED
+from scripts.harness.faketime import LIBFAKETIME
 from scripts.soak import catalogue
 from scripts.soak.coordination import go_contender
 from scripts.soak.coordination.workload import Coordination
 from scripts.soak.faults import Fault
-from scripts.soak.members import FIRST_NODE, LIBFAKETIME, Cluster, Unhealthy
+from scripts.soak.members import FIRST_NODE, Cluster, Unhealthy
 from scripts.soak.names import SMALL_STEPS
 from scripts.soak.namespaces import CLIENTS, Network, why_not
 from scripts.soak.rounds import ACKNOWLEDGED, Round, Totals, usage

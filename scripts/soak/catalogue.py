@@ -4,6 +4,7 @@ import random
 from collections.abc import Iterator
 from typing import Final
 
+from scripts.harness.faketime import LIBFAKETIME
 from scripts.soak import (
     clocks,
     crowds,
@@ -16,7 +17,6 @@ from scripts.soak import (
     restores,
 )
 from scripts.soak.faults import Fault
-from scripts.soak.members import LIBFAKETIME
 from scripts.soak.upgrades import UPGRADE
 
 # For any round.

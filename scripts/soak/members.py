@@ -18,6 +18,7 @@ from typing import Any, Final
 from scripts.harness.balancer import running_balancer
 from scripts.harness.credentials import Credentials
 from scripts.harness.deployment import SHARED_HOST, DeployedMember, Deployment
+from scripts.harness.faketime import changeable_clock
 from scripts.harness.processes import IMPORT_PATH, without_ttl
 from scripts.harness.processes import Member as Process
 from scripts.soak.disk import Plan
@@ -38,8 +39,6 @@ ADDED_SETTINGS: Final = {"ETCD_ENABLE_V2": "true"}
 RECOVERY_SECONDS: Final = 40.0
 # Enough for a TLS handshake and a request, on a busy machine.
 REQUEST_SECONDS: Final = 5.0
-# "" if it is not installed.
-LIBFAKETIME: Final = next(map(str, Path("/usr/lib").glob("*/faketime/libfaketime.so.1")), "")
 
 
 class Unhealthy(Exception):
@@ -107,14 +106,7 @@ class Member:
     def fake_clock(self) -> None:
         """Use a clock that can be changed, from the next start on."""
         self.set_clock("+0")
-        self.process.environment |= {
-            "LD_PRELOAD": LIBFAKETIME,
-            "FAKETIME_TIMESTAMP_FILE": str(self.clock_path),
-            "FAKETIME_CACHE_DURATION": "1",
-            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-            # Otherwise, a thread can wait for half a second until Python lets it run.
-            "FAKETIME_FORCE_MONOTONIC_FIX": "0",
-        }
+        self.process.environment |= changeable_clock(self.clock_path)
 
     def real_clock(self) -> None:
         """Use the real clock, from the next start on."""

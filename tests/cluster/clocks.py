@@ -2,10 +2,8 @@
 
 from pathlib import Path
 
+from scripts.harness.faketime import changeable_clock
 from scripts.harness.processes import Cluster, Member
-
-# "" if it is not installed.
-LIBFAKETIME = next(map(str, Path("/usr/lib").glob("*/faketime/libfaketime.so.1")), "")
 
 
 class Clocks:
@@ -15,14 +13,7 @@ class Clocks:
         self._directory = directory
         for member in cluster.members:
             self.set(member, "+0")
-            member.environment |= {
-                "LD_PRELOAD": LIBFAKETIME,
-                "FAKETIME_TIMESTAMP_FILE": str(self._path(member)),
-                "FAKETIME_CACHE_DURATION": "1",
-                "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-                # Otherwise, a thread can wait for half a second until Python lets it run.
-                "FAKETIME_FORCE_MONOTONIC_FIX": "0",
-            }
+            member.environment |= changeable_clock(self._path(member))
 
     def set(self, member: Member, how: str) -> None:
         """Change a clock by an offset in seconds, like "+3600"."""

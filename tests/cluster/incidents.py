@@ -18,10 +18,10 @@ from threading import Thread
 from urllib.parse import urlsplit
 
 from scripts.harness.deployment import DOMAIN, Deployment
+from scripts.harness.faketime import shifted_clock
 from scripts.harness.hosts import Hosts
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.processes import COMMAND, free_port
-from tests.cluster.clocks import LIBFAKETIME
 
 LOOPBACK = "127.0.0.1"
 CLONE = "127.0.0.9"
@@ -89,12 +89,7 @@ class Scene:
         self._restart(**{name: path for name, path in other.items() if _is_peer_file(name)})
 
     def set_clock_back(self) -> None:
-        self._restart(
-            LD_PRELOAD=LIBFAKETIME,
-            FAKETIME="-200d",
-            FAKETIME_DONT_FAKE_MONOTONIC="1",
-            FAKETIME_FORCE_MONOTONIC_FIX="0",
-        )
+        self._restart(**shifted_clock("-200d"))
 
     def mount_other_disk(self) -> None:
         """Start another cluster, in which the member has the same ID."""

@@ -1,13 +1,16 @@
 """TTLs do not depend on the wall clocks of the members."""
 
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from scripts.harness.faketime import LIBFAKETIME, changeable_clock, shifted_clock
 from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
-from tests.cluster.clocks import LIBFAKETIME, Clocks
+from tests.cluster.clocks import Clocks
 
 TTL_SECONDS = 2
 # The time until libfaketime reads a changed clock.
@@ -75,3 +78,15 @@ def test_wrong_clock_of_a_new_leader_changes_no_ttl(
     lease = Lease(first, "lease")
     leader.kill()
     lease.check(members.leader())
+
+
+def test_wrong_clock_leaves_the_times_of_files_alone(tmp_path: Path) -> None:
+    """Otherwise, members compile all their modules again, which can exceed the time for a start."""
+    offset = tmp_path / "clock"
+    offset.write_text("+3600\n")
+    program = "import os, sys, time; print(time.time_ns(), os.stat(sys.argv[1]).st_mtime_ns)"
+    for variables in (shifted_clock("+3600"), changeable_clock(offset)):
+        printed = subprocess.check_output([sys.executable, "-Bc", program, offset], env=variables)
+        now, modified = map(int, printed.split())
+        assert now > time.time_ns() + 3000 * 10**9
+        assert modified == offset.stat().st_mtime_ns

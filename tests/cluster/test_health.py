@@ -19,10 +19,11 @@ from pyetcd.client import Client
 from pyetcd.client.errors import Refused
 from pyetcd.ctl.main import run
 from pyetcd.testing import Cluster as InProcessCluster
+from scripts.harness.faketime import LIBFAKETIME
 from scripts.harness.processes import IMPORT_PATH, Cluster, wait_for
 from scripts.harness.releases import RELEASES, extract
 from scripts.soak.disk import Plan
-from tests.cluster.clocks import LIBFAKETIME, Clocks
+from tests.cluster.clocks import Clocks
 
 pytestmark = pytest.mark.slow
 

@@ -9,9 +9,9 @@ import pytest
 
 from pyetcd.ctl.main import run
 from scripts.harness import hosts
+from scripts.harness.faketime import LIBFAKETIME
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.processes import OTHER_SERVER, wait_for
-from tests.cluster.clocks import LIBFAKETIME
 from tests.cluster.incidents import Scene
 
 pytestmark = pytest.mark.slow

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from scripts.harness.faketime import LIBFAKETIME
 from scripts.harness.processes import OTHER_SERVER, Cluster, Member, request, wait_for
 from scripts.harness.small_disk import MEGABYTES, fill_log, small_disk
-from tests.cluster.clocks import LIBFAKETIME, Clocks
+from tests.cluster.clocks import Clocks
 from tests.cluster.tls import Files, secured
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "errors.md"

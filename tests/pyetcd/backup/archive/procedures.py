@@ -7,6 +7,8 @@ from pathlib import Path
 from scripts.sim.machine import Machine
 from tests.pyetcd.backup.archive.machines import BackedUpSite, Outcome
 
+_ONLY_CHANGES = re.compile(r"Error: (.*) has no backups, but it is not empty \(changes/\)")
+
 
 class Manual:
     """One restore: pass all locations on one machine, and run what it prints on the others."""
@@ -18,6 +20,11 @@ class Manual:
 
     def restore_first(self, machine: Machine) -> Outcome:
         outcome = self._restore(machine)
+        # A member was lost during its first full backup, and the error says to omit its location.
+        while found := _ONLY_CHANGES.search(outcome.err):
+            assert not any(Path(found[1]).glob("*.db")), outcome.err
+            self._command.remove(Path(found[1]))
+            outcome = self._restore(machine)
         self._printed = outcome.out + outcome.err
         return outcome
 

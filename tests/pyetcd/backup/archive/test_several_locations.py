@@ -5,6 +5,7 @@ import math
 import re
 import shlex
 import shutil
+from collections.abc import Iterator
 from itertools import permutations
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,6 +14,7 @@ from unittest.mock import Mock
 import pytest
 
 from pyetcd.backup.archive.replay import Goal
+from pyetcd.backup.archive.schedule import ScheduledBackups
 from pyetcd.backup.etcd.files import ignore
 from pyetcd.backup.reading import read, read_member
 from pyetcd.base.parsers.moment import show_moment
@@ -22,6 +24,7 @@ from pyetcd.server.startup.data_dir import UNFINISHED
 from pyetcd.v3.machine.commands import AddUser
 from raft import StorageConfig
 from tests.pyetcd.backup.archive.machines import (
+    HOUR,
     BackedUpSite,
     Outcome,
     content_of,
@@ -235,6 +238,50 @@ def test_only_an_empty_location_is_skipped(entry: str) -> None:
     for failed in (restore("current", "other")[0], ctl("snapshot", "status", "current", "other")):
         assert failed.status == 1
         assert f"other has no backups, but it is not empty ({Path(entry).parts[0]}" in failed.err
+
+
+def test_changes_of_an_unfinished_first_backup_stop_a_restore_until_they_are_moved_away(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They may have writes that the other locations lack."""
+    monkeypatch.chdir(tmp_path)
+    locations = [tmp_path / name for name in ("fast", "twin", "slow")]
+    next_block = ScheduledBackups._next_block
+
+    async def stall(backups: ScheduledBackups, chunks: Iterator[bytes]) -> bytes:
+        await asyncio.sleep(HOUR if backups._location.path.name == "slow" else 0)
+        return await next_block(backups, chunks)
+
+    @virtual
+    async def lose_the_cluster() -> None:
+        async with BackedUpSite(tmp_path, 3) as site:
+            for location in locations:
+                location.mkdir()
+            await start(site, locations)
+            await write(site, b"good")
+
+    monkeypatch.setattr(ScheduledBackups, "_next_block", stall)
+    lose_the_cluster()
+    assert_changes_are_not_skipped("fast", "slow")
+    Path("slow/changes").rename("changes")
+    outcome, keys = restore("fast", "slow")
+    assert (outcome.status, keys) == (0, {b"good"})
+
+
+@pytest.mark.usefixtures("times")
+def test_incomplete_copy_of_the_current_branch_does_not_select_an_abandoned_one() -> None:
+    shutil.copytree("current/changes", "copy/changes")
+    assert_changes_are_not_skipped("abandoned", "copy")
+    shutil.copytree("current", "copy", dirs_exist_ok=True)
+    assert restore("abandoned", "copy")[1] == CURRENT
+
+
+def assert_changes_are_not_skipped(whole: str, only_changes: str) -> None:
+    outcome, keys = restore(whole, only_changes)
+    assert not keys
+    for failed in (outcome, ctl("snapshot", "status", whole, only_changes)):
+        assert failed.status == 1
+        assert f"{only_changes} has no backups, but it is not empty (changes/)" in failed.err
 
 
 @pytest.mark.parametrize("time", ["10m ago", "10 minutes ago", "2026-12-27 13:38:02"])

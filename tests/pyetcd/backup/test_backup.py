@@ -271,3 +271,12 @@ def test_audit_log_neither_blocks_a_restore_nor_changes_its_ids(tmp_path: Path) 
     Path(audit.output, "admin.log").write_text("{}\n")
     require_empty(Target("m", tmp_path))
     assert digest_of(tmp_path) == digest
+
+
+def test_ids_do_not_depend_on_the_order_in_which_files_are_listed(tmp_path, monkeypatch) -> None:
+    """Each member restores its own copy of a data directory, and all must derive the same IDs."""
+    for name in ("0.wal", "1.wal"):
+        (tmp_path / name).write_text(name)
+    digest, iterdir = digest_of(tmp_path), Path.iterdir
+    monkeypatch.setattr(Path, "iterdir", lambda path: reversed([*iterdir(path)]))
+    assert digest_of(tmp_path) == digest

@@ -18,6 +18,7 @@ from pyetcd.base.passwords import Passwords
 from pyetcd.base.system import real_time as time
 from pyetcd.config import AUTO, Config
 from pyetcd.member import bootstrap
+from pyetcd.member.bootstrap import first_start
 from pyetcd.member.bootstrap.branch_start import BranchStart
 from pyetcd.member.bootstrap.restored_peers import RestoredPeers
 from pyetcd.member.disk_space import DiskSpace
@@ -127,7 +128,7 @@ def assemble(
     hooks = Hooks(
         before_apply=lambda: v3_api.clock.check(),
         before_restore=lambda: v3_api.free_memory(),
-        before_ready=lambda done: history.record(lambda: branch.finish(lambda: root.unlock(done))),
+        before_ready=lambda done: before_ready(done),
         on_leading=lambda: v3_api.clock.begin_term(),
         on_full=lambda: v3_api.quota.on_full(),
         on_removed=lambda: succession.on_removed(leave) if succession else leave(),
@@ -160,6 +161,12 @@ def assemble(
     root: InitialRoot = InitialRoot(server, v2.auth, v3.auth, host.passwords, is_new=host.is_new)
     may_be_founder = _may_be_founder(identity, recovered)
     users = KnownUsers(server, v3.auth, recovered, may_be_founder=may_be_founder)
+    is_unconfirmed = first_start.is_unconfirmed(identity, recovered)
+
+    def before_ready(done: Callable[[], None]) -> None:
+        if is_unconfirmed:
+            done = partial(first_start.when_log_is_used, server, done)
+        history.record(lambda: branch.finish(lambda: root.unlock(done)))
 
     # The two APIs
     v2_api = V2Api(

@@ -9,7 +9,9 @@ Its log therefore stays unused until then, which is how a restart knows that it 
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import aclosing
+from functools import partial
 from itertools import count
 from typing import Final
 
@@ -20,10 +22,13 @@ from pyetcd.member.bootstrap.remote import Network, running_clusters
 from pyetcd.member.bootstrap.succession import may_have_rival
 from pyetcd.moved import logger_name
 from pyetcd.server.cluster.peer_pages import probe_seconds
+from pyetcd.server.server import MemberServer
 from pyetcd.server.startup.identity import Identity
 
 log = logging.getLogger(logger_name(__name__))
 
+# The term in which every initial member writes its first entries. No leader has it.
+_UNUSED_TERM: Final = 1
 _RETRY_SECONDS: Final = 0.2
 # After how many attempts a member logs why it is waiting
 _PATIENT_ATTEMPTS: Final = 10
@@ -31,7 +36,7 @@ _PATIENT_ATTEMPTS: Final = 10
 
 def is_unconfirmed(identity: Identity, recovered: raft.Recovered) -> bool:
     """Return whether an initial member with an ID from its flags has yet to take part in Raft."""
-    is_unused = recovered.snapshot is None and recovered.hard_state.term <= 1
+    is_unused = recovered.snapshot is None and recovered.hard_state.term <= _UNUSED_TERM
     has_derived_id = not identity.joined and not may_have_rival(identity)
     return is_unused and has_derived_id and len(identity.members) > 1
 
@@ -61,6 +66,18 @@ async def wait_for_confirmation(config: Config, identity: Identity, network: Net
                 " or ".join(_peer_urls(identity)),
             )
         await asyncio.sleep(_RETRY_SECONDS)
+
+
+def when_log_is_used(server: MemberServer, publish: Callable[[], None]) -> None:
+    """Call `publish` once a restart would no longer need a confirmation.
+
+    On a slow disk, a member catches up in memory before its first write has finished. If it
+    published itself and then crashed, its peers would refuse it as a member that has lost its log.
+    """
+    if server.node.core.durable_term > _UNUSED_TERM:
+        publish()
+    else:
+        server.call_later(_RETRY_SECONDS, partial(when_log_is_used, server, publish))
 
 
 def _peer_urls(identity: Identity) -> list[str]:

@@ -1,6 +1,8 @@
 """An empty member with `--initial-cluster-state=new` votes only once it is known to be new."""
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 from itertools import permutations
 from pathlib import Path
 
@@ -13,6 +15,7 @@ from pyetcd.member.bootstrap.first_start import is_unconfirmed, wait_for_confirm
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.startup.data_dir import CONFLICT
 from raft import Configuration, HardState, HistoryForked, Recovered, SnapshotMeta
+from raft.runtime.disk_threads import ThreadedStorage
 from raft.testing.virtual_time import virtual_time
 from scripts.sim.bootstrap.site import Site, keys
 from tests.pyetcd.member.bootstrap.world import PEERS, World
@@ -87,6 +90,47 @@ async def test_peer_that_crashes_right_after_a_first_start_still_remembers_it(tm
         late.start()
         await asyncio.sleep(10)
         assert "has already been bootstrapped" in str(late.errors[-1])
+
+
+async def start_last_on_a_stalled_disk(site: Site, monkeypatch) -> list[Callable[[], None]]:
+    """Let the last member catch up in memory, and return the writes that its disk holds back."""
+    *early, late = site.machines
+    await site.settle(*early)
+    healthy = {machine.server.node.core for machine in early}
+    write, held = ThreadedStorage.write, []
+
+    def stall(storage, *arguments):
+        if storage.driver.core in healthy:
+            write(storage, *arguments)
+        else:
+            held.append(partial(write, storage, *arguments))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ThreadedStorage, "write", stall)
+        late.start()
+        await asyncio.sleep(5)
+    assert late.server.node.core.applied_index > len(site.machines)
+    return held
+
+
+@virtual_time
+async def test_member_that_crashes_before_its_first_write_starts_again(tmp_path, monkeypatch):
+    async with new_site(tmp_path) as site:
+        await start_last_on_a_stalled_disk(site, monkeypatch)
+        late = site.machines[-1]
+        await late.kill()
+        await site.settle()
+        assert late.errors == []
+
+
+@virtual_time
+async def test_member_publishes_itself_once_its_first_write_is_durable(tmp_path, monkeypatch):
+    async with new_site(tmp_path) as site:
+        (finish_write,) = await start_last_on_a_stalled_disk(site, monkeypatch)
+        server = site.machines[-1].server
+        assert not server.is_published
+        finish_write()
+        assert await site.wait(lambda: server.is_published, 1)
 
 
 @pytest.mark.parametrize("flags", [[], ["--snapshot-count=3"]], ids=["plain", "snapshot due"])

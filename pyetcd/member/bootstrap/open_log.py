@@ -51,15 +51,17 @@ async def open_log(
 
     Raises BootstrapError if the member cannot start, and RaftError or OSError if storage fails.
     """
+    has_log = raft.DiskStorage.exists(storage, files)
     # A fork is also recorded as a conflict, but opening the log gives the better message.
-    is_forked = files is None and raft.DiskStorage.is_forked(storage)
+    is_forked = has_log and files is None and raft.DiskStorage.is_forked(storage)
     if not is_forked:
         check_conflict(config)
     unusable: Exception | None = None
     repairs = config.initial_cluster_state == AUTO and files is None
-    repairs = repairs and not config.force_new_cluster
+    # A forked log may be the only copy of some writes, so only an operator may give it up.
+    repairs = repairs and not (config.force_new_cluster or is_forked)
     opened: tuple[raft.DiskStorage, raft.Recovered] | None = None
-    if raft.DiskStorage.exists(storage, files):
+    if has_log:
         if files is None and not probe.exists(storage.directory):
             raise BootstrapError(
                 f"{storage.wal_path} has a log, but the data directory {storage.directory} is"

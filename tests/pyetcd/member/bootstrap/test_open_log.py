@@ -205,19 +205,51 @@ def test_fork_is_marked_for_earlier_releases_or_else_the_log_says_so(
     assert not caplog.messages
 
 
+def mark_forked(directory: Path) -> None:
+    disk, _ = raft.DiskStorage.open(raft.StorageConfig(directory))
+    disk.record_fork()
+    disk.close()
+    record_fork(configure(directory))
+
+
 @virtual
 async def test_forked_member_starts_only_once_a_new_cluster_is_forced(tmp_path: Path) -> None:
     await start(World(), tmp_path)
-    disk, _ = raft.DiskStorage.open(raft.StorageConfig(tmp_path))
-    disk.record_fork()
-    disk.close()
-    record_fork(configure(tmp_path))
+    mark_forked(tmp_path)
     before = data_in(tmp_path)
     for flags in [], [AUTO]:
         with pytest.raises(raft.HistoryForked):
             await start(World(), tmp_path, *flags)
     assert data_in(tmp_path) == before
     assert await start(World(), tmp_path, FORCE) == await start(World(), tmp_path)
+
+
+@virtual
+async def test_forked_member_that_yielded_rejoins_only_with_an_empty_directory(tmp_path) -> None:
+    data, own = tmp_path / "data", ("--name=a", f"--initial-advertise-peer-urls={A}")
+    await start(world := World(), data, *own)
+    mark_forked(data)
+    with pytest.raises(BootstrapError, match="takes precedence"):
+        await start(with_rival(B), data, *own, FORCE)
+    world.serve(RUNNING, B, C)
+    world.replies = {B: ["accepted"]}
+    before = data_in(data)
+    with pytest.raises(BootstrapError, match="with an empty data directory"):
+        await start(world, data, *own, AUTO)
+    assert data_in(data) == before
+    data.rename(tmp_path / "kept")
+    assert await start(world, data, *own, AUTO) == await start(World(), data, *own, AUTO) == []
+
+
+@virtual
+async def test_fork_is_still_refused_after_only_the_log_files_were_deleted(tmp_path: Path) -> None:
+    """Otherwise the member would start once, and be refused at its next restart."""
+    await start(World(), tmp_path)
+    mark_forked(tmp_path)
+    for segment in raft.StorageConfig(tmp_path).wal_path.glob("*.wal"):
+        segment.unlink()
+    with pytest.raises(BootstrapError, match="another history"):
+        await start(World(), tmp_path)
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 """The samples of compacted entries survive a restart, but only beside their own log."""
 
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -98,6 +98,12 @@ def test_log_that_has_lost_its_newest_file_is_refused_until_the_loss_is_accepted
     assert recover(config).snapshot == meta(20)
 
 
+def test_inspection_accepts_a_log_that_still_reaches_its_snapshot(config):
+    save(config, meta(20))
+    found = raft.inspect_storage(config)
+    assert (found.contradiction, found.recovered.snapshot) == (None, meta(20))
+
+
 def test_snapshot_that_never_was_in_the_log_still_replaces_it(config):
     """It came from the leader, or the disk was too full for its entries."""
     save(config, meta(20), is_logged=False)
@@ -105,14 +111,19 @@ def test_snapshot_that_never_was_in_the_log_still_replaces_it(config):
     assert recover(config).samples == SAMPLES[:4]
 
 
-def test_repair_may_truncate_the_log_before_its_snapshot(config, tmp_path):
+def test_repair_may_truncate_the_log_before_its_snapshot(config, tmp_path, monkeypatch):
     save(config, meta(20))
     newest = max(config.wal_path.glob("*.wal"))
     content = bytearray(newest.read_bytes())
     content[200] ^= 1
     newest.write_bytes(content)
-    raft.truncate_log(config, raft.inspect_storage(config).damage, tmp_path / "copy")
+    damage, files = raft.inspect_storage(config).damage, Mock(wraps=DiskFiles())
+    monkeypatch.setattr("raft.storage.inspection.DiskFiles", lambda: files)
+    raft.truncate_log(config, damage, tmp_path / "copy")
     assert recover(config).snapshot == meta(20)
+    # Otherwise a power cut could bring the file back beside the truncated log.
+    removal = files.method_calls.index(call.remove(config.samples_path))
+    assert files.method_calls[removal + 1] == call.flush_directory(config.samples_path.parent)
 
 
 def test_forked_log_opens_only_to_seed_a_new_cluster(config):
@@ -120,7 +131,8 @@ def test_forked_log_opens_only_to_seed_a_new_cluster(config):
     disk.record_log_lost()
     disk.record_fork()
     disk.close()
-    assert raft.inspect_storage(config).is_forked
+    found = raft.inspect_storage(config)
+    assert (found.is_outdated, found.is_forked) == (True, True)
     with pytest.raises(raft.HistoryForked, match="only copy of acknowledged writes"):
         recover(config)
     assert recover(config, allow_outdated=True) == before

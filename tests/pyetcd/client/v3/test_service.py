@@ -211,6 +211,25 @@ def test_registration_in_another_thread_works_but_warns(etcd, address, caplog):
 
 
 @pytest.mark.slow
+@pytest.mark.asyncio
+async def test_address_that_never_responds_is_not_listed(etcd, received, caplog, monkeypatch):
+    loop = asyncio.get_running_loop()
+    connect = loop.create_connection
+
+    async def drop_packets(protocol, host=None, *arguments, **options):
+        if host == "server":
+            await asyncio.Event().wait()
+        return await connect(protocol, host, *arguments, **options)
+
+    monkeypatch.setattr(loop, "create_connection", drop_packets)
+    monkeypatch.setattr(service, "_CONNECT_SECONDS", 0.01)
+    monkeypatch.setattr(service, "_PATIENCE_SECONDS", 0)
+    async with AsyncClient(etcd.url) as client, client.register_service("web/", ADDRESS):
+        await until(lambda: "accepts no connections: timed out" in caplog.text)
+        assert not await client.count_prefix("web/")
+
+
+@pytest.mark.slow
 def test_denied_registration_is_logged_and_retried(etcd, address, caplog):
     etcd.enable_auth("secret")
     etcd.client.user_add("web", "password")
@@ -247,7 +266,10 @@ def test_program_without_a_handler_leaves_and_dies_but_its_child_only_dies(etcd,
 
 @pytest.mark.parametrize(
     "wrong",
-    ["", "host", ":80", "host:0", "host:http", "http://host:80", "host:80/", "0.0.0.0:80", 8000],
+    [
+        *("", "host", ":80", "host:0", "host:http", "http://host:80", "host:80/", 8000),
+        *("0.0.0.0:80", "[::]:80", "user@host:80", "host..example:80"),
+    ],
 )
 def test_invalid_address_is_rejected(wrong):
     with pytest.raises((TypeError, ValueError), match=r"such as '10\.0\.0\.5:8000'"):

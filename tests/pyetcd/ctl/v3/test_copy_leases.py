@@ -61,7 +61,9 @@ def test_team_can_still_renew_its_lease_after_the_administrator_copied_its_keys(
 
 def test_undo_deletes_the_copy_of_a_lock(etcd, ctl):
     with etcd.client.lock("app/job"):
-        undo(ctl("cp --prefix app/ new/")[2])
+        _, _, err = ctl("cp --prefix app/ new/")
+        assert len(leases(etcd, "new/")) == 1
+        undo(err)
         assert (len(leases(etcd, "app/")), leases(etcd, "new/")) == (1, {})
 
 
@@ -81,6 +83,7 @@ def test_move_leaves_locks_in_place(etcd, ctl, monkeypatch, batch_keys):
 
 
 def check_copy_back(server: Server) -> None:
+    server.client.put("app/config", "permanent")
     with server.client.lock("app/job"), server.client.lease() as lease:
         server.client.put("app/web", "address", lease=lease)
         before = leases(server, "app/")
@@ -96,7 +99,15 @@ def test_copying_a_folder_back_keeps_the_leases_of_its_programs(etcd):
 def test_move_onto_a_leased_key_says_that_the_value_expires_with_it(etcd, ctl):
     etcd.client.put("app/a", "new", ttl_seconds=9000)
     etcd.client.put("new/a", "old", ttl_seconds=20)
-    assert "the new values expire with it" in ctl("mv --prefix --overwrite app/ new/")[2]
+    _, _, err = ctl("mv --prefix --overwrite app/ new/")
+    assert ("the new values expire with it" in err, "new lease" in err) == (True, False)
+
+
+def test_move_of_one_key_takes_even_that_of_a_lock(etcd, ctl):
+    lease = etcd.client.lease_grant(600)
+    etcd.client.put(f"job/{lease:x}", "", lease=lease)
+    assert ctl(f"mv job/{lease:x} new/key")[0] == 0
+    assert [*leases(etcd, "")] == ["new/key"]
 
 
 @pytest.mark.slow

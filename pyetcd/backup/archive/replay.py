@@ -9,13 +9,14 @@ import math
 from collections import deque
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 import raft
 from pyetcd.backup.access import with_access_salt
 from pyetcd.backup.archive.branches import Branches
 from pyetcd.backup.archive.catalog import SKEW_SECONDS, Backup, History, Name
-from pyetcd.backup.archive.changes import ChangeFile, Position, read_ahead, read_changes
+from pyetcd.backup.archive.changes import ChangeFile, Changes, Position, read_ahead, read_changes
 from pyetcd.backup.archive.full_backup import State, count_keys, read_state
 from pyetcd.backup.archive.location import Location
 from pyetcd.backup.archive.plan import Plan
@@ -211,6 +212,10 @@ class _Replay:
         self._damaged: dict[ChangeFile, str] = {}
         # When each file that contradicts the restored log was shipped, by its path
         self.foreign: dict[str, float] = {}
+        # Members that start from old copies repeat their indexes, so the longest log may be one
+        # that was abandoned. Only the log of the named backup, or of the one saved last, counts.
+        named = [backup for backup in starts if backup.name.file == goal.start]
+        self._chosen = max(named or starts, key=attrgetter("name")).summary.position
         plan, location = self._run(starts)
         if self._next is not None and not self.problems and goal.last_index is None:
             newest = plan.changes[-1]
@@ -314,7 +319,8 @@ class _Replay:
                     break
                 try:
                     changes = content.result()
-                    if (entries := changes.after(self.position)) is None:
+                    entries = changes.after(self.position)
+                    if entries is None or self._contradicts_chosen(changes):
                         self.foreign[f"{location}/{file.name}"] = changes.shipped_at
                         raise ValueError(f"{location}/{file.name} belongs to another history")
                 except ValueError as error:
@@ -326,6 +332,11 @@ class _Replay:
                     self.locations.append(location)
                 self._apply(entries, changes.shipped_at)
         return True
+
+    def _contradicts_chosen(self, changes: Changes) -> bool:
+        """Return whether a file has another entry where the chosen backup ends."""
+        is_covered = 0 < self._chosen.index - changes.previous.index <= len(changes.entries)
+        return is_covered and changes.after(self._chosen) is None
 
     def _apply(self, entries: list[raft.Entry], shipped_at: float) -> None:
         applier, times = self.state.applier, self.state.v3.revision_times

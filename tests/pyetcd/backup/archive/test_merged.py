@@ -8,7 +8,9 @@ import pytest
 from pyetcd.backup.archive.branches import Branches
 from pyetcd.backup.archive.catalog import Backup, Catalog, History, Listing
 from pyetcd.backup.archive.changes import Position
+from pyetcd.backup.archive.choice.best_copy import list_locations, read_best
 from pyetcd.backup.archive.choice.survey import Survey, current_histories
+from pyetcd.backup.archive.replay import Goal
 from pyetcd.backup.errors import BackupError
 from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server.branches.ancestry import Ancestry
@@ -153,6 +155,31 @@ def test_changes_since_a_machine_was_rolled_back_are_not_dropped_silently(writes
         copy.content |= resumed.storage.content
         (problem,) = copy.restore().problems
         assert "belongs to another history" in problem
+
+
+@pytest.mark.slow
+def test_longer_log_in_another_location_does_not_replace_the_one_saved_last() -> None:
+    """After members have started from old copies, only their leader saves a backup at once."""
+    options = {"interval": 10**6}
+    with BackedUpCluster(1, **options) as abandoned, BackedUpCluster(1, **options) as resumed:
+        for cluster in (abandoned, resumed):
+            cluster.write(1)
+            cluster.run(2)
+        abandoned.write(10)
+        abandoned.run(2)
+        resumed.run(0.1)
+        propose(resumed.leader, PutRequest(b"resumed"))
+        resumed.leader.clock.jump(10**6 * 10**9)
+        resumed.run(3)
+        listed = list_locations([abandoned.storage.copy("a"), resumed.storage.copy("b")])
+        old, new = (cluster.storage.backups[-1].name for cluster in (abandoned, resumed))
+        for goal in Goal(), Goal(start=new.file):
+            restored = read_best(listed, goal)
+            assert restored_content(restored) == resumed.content()
+            assert "belongs to another history" in restored.problems[0]
+        for goal in Goal(start=old.file), Goal(new.time - 60):
+            assert restored_content(read_best(listed, goal)) == abandoned.content()
+        assert read_best(listed[1:], Goal()).problems == []
 
 
 @pytest.mark.slow

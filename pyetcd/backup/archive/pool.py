@@ -109,18 +109,24 @@ class Pool:
     def find_rival(self, starts: Sequence[Backup]) -> Backup | None:
         """Return the backup that was saved last, if a plan would pass it over for another log.
 
-        Machines that are rolled back repeat their branch's ID and indexes. A wrong clock also dates
-        backups out of order, so only a different entry at the same index is proof. Raises OSError.
+        Raises OSError.
         """
         latest = max(starts, key=attrgetter("name"))
-        if latest.name.time == starts[-1].name.time:
-            return None
+        is_passed_over = latest.name.time != starts[-1].name.time
+        return latest if is_passed_over and self.contradicts(latest) else None
+
+    def contradicts(self, backup: Backup) -> bool:
+        """Return whether a change file belongs to another log than a backup. Raises OSError.
+
+        Machines that are rolled back repeat their branch's ID and indexes. A wrong clock also dates
+        backups out of order, so only a different entry at the same index is proof.
+        """
         for location, files in self.changes.items():
-            for file in (one for one in files if one.first_index <= latest.index <= one.last.index):
+            for file in (one for one in files if one.first_index <= backup.index <= one.last.index):
                 with suppress(ValueError, PermissionError):
-                    if read_changes(location, file).after(latest.summary.position) is None:
-                        return latest
-        return None
+                    if read_changes(location, file).after(backup.summary.position) is None:
+                        return True
+        return False
 
     def locate(self, files: Sequence[ChangeFile], preferred: Location) -> list[Location]:
         """Return a location for each file."""

@@ -186,8 +186,9 @@ def _selected_backups(
     """Return the backups that `--from` allows.
 
     It selects a branch, unless no changes continue the named backup. It then asks for the state in
-    that file, which other copies lack.
+    that file, which other copies lack. Nor do the other copies count if they hold another log.
     """
+    copies = {branches.location: history for branches, history in sources}
     own, others, is_continued = set[Backup](), set[Backup](), False
     for branches, history in sources:
         if (named := next((one for one in history if one.name.file == goal.start), None)) is None:
@@ -195,6 +196,7 @@ def _selected_backups(
             continue
         own.update(history[: history.index(named) + 1])
         if len(sources) > 1 and named.summary.has_changes and goal.last_index is None:
-            changes = Pool({branches.location: history}, listing, named).changes[branches.location]
-            is_continued |= plan_restore(history, changes, [named]).reach.index >= history[-1].index
+            pool = Pool(copies, listing, named)
+            reach = plan_restore(history, pool.changes[branches.location], [named]).reach
+            is_continued |= reach.index >= history[-1].index and not pool.contradicts(named)
     return own | others if is_continued else own

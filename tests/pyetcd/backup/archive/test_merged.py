@@ -158,14 +158,16 @@ def test_changes_since_a_machine_was_rolled_back_are_not_dropped_silently(writes
 
 
 @pytest.mark.slow
-def test_longer_log_in_another_location_does_not_replace_the_one_saved_last() -> None:
+@pytest.mark.parametrize("interval", [10**6, 10], ids=["longer changes", "later full backup"])
+def test_longer_log_in_another_location_does_not_replace_the_chosen_one(interval: int) -> None:
     """After members have started from old copies, only their leader saves a backup at once."""
-    options = {"interval": 10**6}
-    with BackedUpCluster(1, **options) as abandoned, BackedUpCluster(1, **options) as resumed:
+    with (
+        BackedUpCluster(1, interval=interval) as abandoned,
+        BackedUpCluster(1, interval=interval) as resumed,
+    ):
         for cluster in (abandoned, resumed):
             cluster.write(1)
-            cluster.run(2)
-        abandoned.write(10)
+        abandoned.write(12)
         abandoned.run(2)
         resumed.run(0.1)
         propose(resumed.leader, PutRequest(b"resumed"))
@@ -173,7 +175,13 @@ def test_longer_log_in_another_location_does_not_replace_the_one_saved_last() ->
         resumed.run(3)
         listed = list_locations([abandoned.storage.copy("a"), resumed.storage.copy("b")])
         old, new = (cluster.storage.backups[-1].name for cluster in (abandoned, resumed))
-        for goal in Goal(), Goal(start=new.file):
+        goals = [Goal(start=new.file)]
+        if len(abandoned.storage.backups) > 1:
+            with pytest.raises(BackupError, match=f"two logs .* --from {new.file}"):
+                read_best(listed, Goal())
+        else:
+            goals.append(Goal())
+        for goal in goals:
             restored = read_best(listed, goal)
             assert restored_content(restored) == resumed.content()
             assert "belongs to another history" in restored.problems[0]

@@ -191,6 +191,48 @@ def test_longer_log_in_another_location_does_not_replace_the_chosen_one(interval
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("interval", "writes", "jump"),
+    [
+        pytest.param(10**6, 3, 10**6, id="backup ends with a change file"),
+        pytest.param(10, 3, 10**6, id="the same, and a later full backup"),
+        pytest.param(10**6, 1, -(10**6), id="clock was set back"),
+    ],
+)
+def test_named_backup_selects_its_log(interval: int, writes: int, jump: int) -> None:
+    with (
+        BackedUpCluster(1, interval=interval) as abandoned,
+        BackedUpCluster(1, interval=interval) as resumed,
+    ):
+        for cluster in (abandoned, resumed):
+            cluster.write(1)
+            cluster.run(2)
+        abandoned.write(16)
+        abandoned.run(2)
+        resumed.run(0.1)
+        for _ in range(writes):
+            propose(resumed.leader, PutRequest(b"resumed"))
+        resumed.leader.clock.jump(jump * 10**9)
+        resumed.run(3)
+        listed = list_locations([abandoned.storage.copy("a"), resumed.storage.copy("b")])
+        restored = read_best(listed, Goal(start=resumed.storage.backups[-1].name.file))
+        assert restored_content(restored) == resumed.content()
+
+
+@pytest.mark.slow
+def test_damaged_changes_in_one_copy_are_not_mistaken_for_a_second_log() -> None:
+    with BackedUpCluster(1, interval=10) as cluster:
+        cluster.write(12)
+        cluster.run(2)
+        damaged, intact = cluster.storage.copy("a"), cluster.storage.copy("b")
+        for name in damaged.changes:
+            damaged.content[name] = damaged.content[name][:-1]
+        goal = Goal(start=intact.backups[-1].name.file)
+        restored = read_best(list_locations([damaged, intact]), goal)
+        assert (restored_content(restored), restored.problems) == (cluster.content(), [])
+
+
+@pytest.mark.slow
 def test_clock_that_was_set_back_is_not_mistaken_for_a_second_log() -> None:
     with BackedUpCluster(1, interval=10) as cluster:
         cluster.write(11)

@@ -126,7 +126,7 @@ class HistoryForked(RaftError):
     """
 
     @staticmethod
-    def by_leader(leader: int, raft_index: int) -> "HistoryForked":
+    def by_leader(leader: int, raft_index: int) -> HistoryForked:
         return HistoryForked(
             f"the leader, {name_server(leader)}, has another history, which differs from ours at"
             f" or before entry {raft_index}, because servers have lost their data or were started"

@@ -89,7 +89,7 @@ class AuditLog:
 
     # ---------------------------------------------------------------------------------- records
 
-    def event(self, kind: Audit, method: str, sender: Sender, targets: Sequence[Target]) -> "Event":
+    def event(self, kind: Audit, method: str, sender: Sender, targets: Sequence[Target]) -> Event:
         """Describe a request. Each of its records is written once for each target."""
         heads = self._heads(kind, method, sender, targets) if self.is_enabled else []
         return Event(self._queues, kind, heads, method, targets[0])

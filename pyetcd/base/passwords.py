@@ -105,7 +105,7 @@ class Bcrypt:
         self._threads = 0
         self._waiting = _Queue()
 
-    def _next_of(self, requester: Requester) -> "_Check | None":
+    def _next_of(self, requester: Requester) -> _Check | None:
         """Return the only check of a requester that may be compared with a remembered password."""
         return None if requester in self._running else self._waiting.first(requester)
 
@@ -114,7 +114,7 @@ class Bcrypt:
             self._waiting.remove(check)
             asyncio.get_running_loop().call_soon(check.done, True)
 
-    def _cancel(self, check: "_Check") -> None:
+    def _cancel(self, check: _Check) -> None:
         if check is not self._next_of(check.requester) or not self._verified.knows(check.stored):
             self._waiting.remove(check)
             self._accept_remembered(check.requester)
@@ -128,7 +128,7 @@ class Bcrypt:
             checked = loop.run_in_executor(self._pool, _is_right, check.password, check.stored)
             checked.add_done_callback(partial(self._finish, check))
 
-    def _finish(self, check: "_Check", checked: "asyncio.Future[bool]") -> None:
+    def _finish(self, check: _Check, checked: asyncio.Future[bool]) -> None:
         self._running.remove(check.requester)
         requesters = [check.requester]
         if checked.result():

@@ -161,7 +161,7 @@ class Scheduler:
         """Like `add`, but treat the first step as a `call`, since it is often the only one."""
         self.call(self._step, _Task(work, client), client)
 
-    def _continue(self, task: "_Task") -> None:
+    def _continue(self, task: _Task) -> None:
         self._tasks.setdefault(task.address, deque()).append(task)
         self._schedule()
 
@@ -213,7 +213,7 @@ class Scheduler:
             task = _next_of(self._tasks)
             self._do(self._step, task, task.client)
 
-    def _step(self, task: "_Task") -> None:
+    def _step(self, task: _Task) -> None:
         if task.reader is not None and not _try_to_resume(task.reader):
             self._wait(task, 0)
             return
@@ -224,7 +224,7 @@ class Scheduler:
 
     # ----------------------------------------------------------------------------- slow clients
 
-    def _wait(self, task: "_Task", row: int) -> None:
+    def _wait(self, task: _Task, row: int) -> None:
         """Park a task, and poll it until its client has read enough."""
         task.polls = 0
         if not self._blocked[row]:

@@ -38,7 +38,7 @@ class Offering(ssl.SSLContext):
     _context: ssl.SSLContext
     _address: Address
 
-    def __new__(cls, context: ssl.SSLContext, address: Address) -> "Offering":
+    def __new__(cls, context: ssl.SSLContext, address: Address) -> Offering:
         offering = super().__new__(cls, ssl.PROTOCOL_TLS_CLIENT)
         offering._context, offering._address = context, address
         return offering

@@ -28,7 +28,7 @@ class Cleanup:
 
     def __init__(
         self,
-        work: Callable[["Cleanup"], Awaitable[object]],
+        work: Callable[[Cleanup], Awaitable[object]],
         wait_seconds: float,
         on_failure: Callable[[Exception], None],
     ) -> None:
@@ -70,7 +70,7 @@ class Cleanup:
                     seconds = min(seconds * _RETRY_GROWTH, _LAST_RETRY_SECONDS)
             is_retry = True
 
-    async def _run(self, work: Callable[["Cleanup"], Awaitable[object]]) -> None:
+    async def _run(self, work: Callable[[Cleanup], Awaitable[object]]) -> None:
         try:
             await work(self)
         except (ClientError, EtcdError) as error:

@@ -16,7 +16,7 @@ _PAUSE_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.0005
 
 # The loops that are running callbacks, as opposed to waiting for events
-_busy: Final[set["_BackgroundLoop"]] = set()
+_busy: Final[set[_BackgroundLoop]] = set()
 # A time rather than a lock, because a signal can interrupt a fork handler before it releases one
 _paused_until = 0.0
 

@@ -84,7 +84,7 @@ class Renewal:
         """Count the TTL as expired from now on."""
         self._ttl_seconds = 0.0
 
-    async def make_fresh(self, renewals: "Renewals", renew: Renew) -> None:
+    async def make_fresh(self, renewals: Renewals, renew: Renew) -> None:
         """Renew now if the first request took half of the TTL, as it can in a failover.
 
         This may revive an expired TTL, so call it only before anything relies on it.
@@ -96,7 +96,7 @@ class Renewal:
                 asked_at, ttl_seconds, _ = race.winner.result()
                 self.start(asked_at, ttl_seconds)
 
-    async def revive(self, renewals: "Renewals", renew: Renew) -> None:
+    async def revive(self, renewals: Renewals, renew: Renew) -> None:
         """Renew a TTL that has expired here, however long it takes until a member responds."""
         with renewals.race(renew) as race:
             await asyncio.wait([race.winner])
@@ -105,7 +105,7 @@ class Renewal:
         self._recovered_at = time.monotonic()
 
     async def run(
-        self, renewals: "Renewals", renew: Renew, renew_lazily: Renew | None = None
+        self, renewals: Renewals, renew: Renew, renew_lazily: Renew | None = None
     ) -> None:
         """Renew periodically, and return once the TTL has expired here or on the server.
 

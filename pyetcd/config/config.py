@@ -256,7 +256,7 @@ class Config:
             "max-request-bytes": self.max_request_bytes,
         }
 
-    def with_absolute_paths(self) -> "Config":
+    def with_absolute_paths(self) -> Config:
         """Make all paths absolute, because a host program may change its working directory."""
         data_dir = self.data_dir if self.is_in_memory else self.data_dir.absolute()
         backups, wal_dir = self.backups, self.dedicated_wal_dir

@@ -170,7 +170,7 @@ class KeyPair(NamedTuple):
 
     def issue(
         self, name: str, usages: list[x509.ObjectIdentifier], hosts: Collection[Host] = ()
-    ) -> "KeyPair":
+    ) -> KeyPair:
         """Return a new pair with the common name `name`, if any, for `hosts`."""
         key, now = _new_key(), datetime.now(UTC)
         # A certificate outlasts no CA above it, so that the members' expiry warnings cover those.
@@ -183,7 +183,7 @@ class KeyPair(NamedTuple):
             builder = builder.add_extension(names, critical=False)
         return KeyPair(builder.sign(self.key, hashes.SHA256()), key, tuple(self.chain))
 
-    def has_issued(self, pair: "KeyPair") -> bool:
+    def has_issued(self, pair: KeyPair) -> bool:
         return _is_issued_by(pair.certificate, self.certificate)
 
     def names_exactly(self, hosts: Collection[Host]) -> bool:

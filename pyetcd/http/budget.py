@@ -66,7 +66,7 @@ class Owner(Protocol):
 class Waiter(Protocol):
     """A response that is waiting for its client to read."""
 
-    account: "Account"
+    account: Account
     stalled_seconds: int
 
     def tick(self) -> None:
@@ -186,14 +186,14 @@ class ConnectionBudget:
         self.refused.clear()
         self._close_stalled(readers)
 
-    def _close_stalled(self, accounts: list["Account"]) -> None:
+    def _close_stalled(self, accounts: list[Account]) -> None:
         """While memory is short, close the connections whose clients have stopped reading."""
         for account in accounts:
             is_stuck = account.socket_bytes > 0 and account.stalled_seconds >= STALLED_SECONDS
             if is_stuck and self._is_short and account in self.accounts:
                 self._disconnect(account, "does not read its responses")
 
-    def remove(self, account: "Account") -> None:
+    def remove(self, account: Account) -> None:
         del self.accounts[account]
         self.used -= account.used
         self.unsent -= account.unsent
@@ -217,7 +217,7 @@ class ConnectionBudget:
             sizes[host] -= largest.used
             self._disconnect(largest, "uses the most memory")
 
-    def _disconnect(self, account: "Account", reason: str) -> None:
+    def _disconnect(self, account: Account, reason: str) -> None:
         self.refusals[DISCONNECTED] += 1
         # Throttle across connections, because thousands can be closed at once.
         text = "disconnected client %s, which %s: %s"

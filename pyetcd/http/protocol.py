@@ -55,7 +55,7 @@ class Connection:
     # Set by `connection_made`.
     _pipeline: Pipeline
 
-    def __init__(self, shared: Shared, connections: "Connections") -> None:
+    def __init__(self, shared: Shared, connections: Connections) -> None:
         self._shared = shared
         self._connections = connections
         self._head = bytearray()

@@ -53,20 +53,20 @@ class RequestConnection(Protocol):
     def crash(self, exc: BaseException) -> None:
         """Report a bug and drop the connection."""
 
-    def hold_for(self, request: "Request", size: int) -> bool:
+    def hold_for(self, request: Request, size: int) -> bool:
         """Implement `Request.hold`."""
 
-    def release_for(self, request: "Request", size: int) -> None:
+    def release_for(self, request: Request, size: int) -> None:
         """Implement `Request.release`."""
 
     def respond(
-        self, request: "Request", status: int, head: bytes, body: bytes, *, is_chunked: bool
+        self, request: Request, status: int, head: bytes, body: bytes, *, is_chunked: bool
     ) -> None:
         """Send a complete response. If `is_chunked` is true, `body` is already chunk-encoded."""
 
     def start_stream(
         self,
-        request: "Request",
+        request: Request,
         status: int,
         head: bytes,
         on_disconnect: Callable[[], object] | None,
@@ -77,14 +77,12 @@ class RequestConnection(Protocol):
 class Observer(Protocol):
     """Follows a request for the audit log."""
 
-    def on_change(
-        self, request: "Request", change: object, again: Callable[["Request"], None]
-    ) -> bool:
+    def on_change(self, request: Request, change: object, again: Callable[[Request], None]) -> bool:
         """Implement `Request.record_change`."""
 
-    def on_response(self, request: "Request", status: int) -> None: ...
+    def on_response(self, request: Request, status: int) -> None: ...
 
-    def on_revoked(self, request: "Request", user: str) -> None:
+    def on_revoked(self, request: Request, user: str) -> None:
         """Record that a stream is closed because the login of its user is no longer valid."""
 
 
@@ -141,7 +139,7 @@ class Request:
         self.held_bytes = 0
 
     @classmethod
-    def refused(cls, connection: RequestConnection, answer: bytes) -> "Request":
+    def refused(cls, connection: RequestConnection, answer: bytes) -> Request:
         """Return a placeholder for a malformed request, with its error response attached."""
         request = cls(connection, b"", b"", b"", b"", ())
         request.is_refusal = True
@@ -201,7 +199,7 @@ class Request:
                 return value
         return None
 
-    def record_change(self, change: object, again: Callable[["Request"], None]) -> bool:
+    def record_change(self, change: object, again: Callable[[Request], None]) -> bool:
         """Tell the audit log of a permitted change, and return whether it may run now.
 
         `change` is the command, or else this request. False means that `again` will be called

@@ -74,7 +74,7 @@ class StreamConnection(Protocol):
     def write(self, data: bytes) -> None:
         """Write data to the connection."""
 
-    def end_stream(self, stream: "StreamedResponse") -> None:
+    def end_stream(self, stream: StreamedResponse) -> None:
         """Continue with the next response, because `stream` is complete."""
 
     def drop(self) -> None:

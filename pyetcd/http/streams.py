@@ -75,7 +75,7 @@ class Http2Stream(Outbox):
         "window_change",
     )
 
-    def __init__(self, streams: "Streams", stream_id: bytes, headers: dict[bytes, bytes]) -> None:
+    def __init__(self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes]) -> None:
         Outbox.__init__(self, streams.account)
         self.streams = streams
         self.id = stream_id

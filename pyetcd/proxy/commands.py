@@ -35,7 +35,7 @@ class TcpGateway:
         self._tunnels = tunnels
 
     @classmethod
-    async def start(cls, config: GatewayConfig) -> "TcpGateway":
+    async def start(cls, config: GatewayConfig) -> TcpGateway:
         """Start accepting connections. Raises ListenError if discovery or binding fails."""
         endpoints = ListedEndpoints(
             await _client_urls(config.endpoints, config.discovery),

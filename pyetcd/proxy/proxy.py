@@ -226,7 +226,7 @@ class Proxy:
         self._refreshing: asyncio.Task[None] | None = None
 
     @classmethod
-    async def start(cls, config: Config) -> "Proxy":
+    async def start(cls, config: Config) -> Proxy:
         """Start a proxy. With discovery, this waits until all members have registered.
 
         On failure, closes everything and raises BootstrapError, TlsError, ListenError or OSError.

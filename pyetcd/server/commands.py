@@ -38,7 +38,7 @@ class Binary(Protocol):
     def encode(self) -> bytes: ...
 
     @staticmethod
-    def decode(data: bytes) -> "Binary":
+    def decode(data: bytes) -> Binary:
         """Parse the binary encoding. Raises ValueError if `data` is invalid."""
 
 

@@ -21,7 +21,7 @@ class Table(NamedTuple):
     # Builds a row from a name and its value
     row: Callable[[str, Any], Any]
 
-    def frozen(self) -> "Table":
+    def frozen(self) -> Table:
         return Table(self.items.copy(), self.row)
 
     def rows(self) -> Iterator[Any]:

@@ -20,7 +20,7 @@ class UsedFeature(NamedTuple):
     raft_index: int
 
     @staticmethod
-    def decode(value: object) -> "UsedFeature":
+    def decode(value: object) -> UsedFeature:
         """Parse a record from a decoded msgpack value. Raises ValueError if it is malformed."""
         match value:
             case [int(version), str(command), int(raft_index), *_]:

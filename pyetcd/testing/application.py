@@ -66,7 +66,7 @@ class Application:
 
     @classmethod
     @contextmanager
-    def connected(cls, server: Server, kvs: list[KeyValue]) -> Iterator["Application"]:
+    def connected(cls, server: Server, kvs: list[KeyValue]) -> Iterator[Application]:
         """Store the settings in a running server, and lead the application to it in the block."""
         with TemporaryDirectory(prefix="pyetcd-cache-", ignore_cleanup_errors=True) as folder:
             application = cls(server, kvs, Path(folder))

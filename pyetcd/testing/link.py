@@ -27,7 +27,7 @@ class Target(NamedTuple):
     url: str
     holders: LeaseHolders
     # The server's open routes, which add and remove themselves.
-    routes: list["Route"]
+    routes: list[Route]
     is_running: Callable[[], bool]
     faults: Callable[[], Faults | None]
 

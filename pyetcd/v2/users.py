@@ -295,7 +295,7 @@ class V2Auth:
         return pack_in_steps([self.revision, self.enabled, self._is_prepared, users, roles])
 
     @staticmethod
-    def decode(value: object) -> "V2Auth":
+    def decode(value: object) -> V2Auth:
         """Decode the unpacked output of `capture`. Raises BadAuth if it is malformed."""
         match value:
             case [int() as revision, bool() as enabled, bool() as prepared, [*users], [*roles]]:
@@ -311,7 +311,7 @@ class V2Auth:
             case _:
                 raise BadAuth(f"invalid auth state of type {type(value).__name__}")
 
-    def install(self, other: "V2Auth") -> None:
+    def install(self, other: V2Auth) -> None:
         """Replace the state in place, because the API holds references to this object."""
         self.enabled = other.enabled
         self.users = other.users

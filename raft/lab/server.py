@@ -77,13 +77,13 @@ def bootstrap_disk(voters: tuple[int, ...]) -> Disk:
 class Checks:
     """Hooks that do nothing by default. Subclasses raise an exception if a rule is violated."""
 
-    def changed(self, server: "LabServer") -> None:
+    def changed(self, server: LabServer) -> None:
         """Check the server after an input."""
 
-    def sent(self, server: "LabServer", envelope: Envelope) -> None:
+    def sent(self, server: LabServer, envelope: Envelope) -> None:
         """Check a message that the server sends."""
 
-    def applies(self, server: "LabServer", entry: Entry) -> None:
+    def applies(self, server: LabServer, entry: Entry) -> None:
         """Check an entry before the state machine applies it."""
 
 
@@ -93,13 +93,13 @@ class Invariants(Checks):
     def __init__(self) -> None:
         self._moment: Moment | None = None
 
-    def changed(self, server: "LabServer") -> None:
+    def changed(self, server: LabServer) -> None:
         self._moment = check(self._moment, server.core)
 
-    def sent(self, server: "LabServer", envelope: Envelope) -> None:
+    def sent(self, server: LabServer, envelope: Envelope) -> None:
         assert envelope.recipient != server.id, f"to itself: {envelope}"
 
-    def applies(self, server: "LabServer", entry: Entry) -> None:
+    def applies(self, server: LabServer, entry: Entry) -> None:
         log = server.core.log
         if log.disk_full or log.disk_is_slow or log.has_gap:
             return

@@ -73,7 +73,7 @@ class BlockingServer[R]:
         for leader_thread in stopping:
             leader_thread._join(self.server._settings.timeout_seconds)
 
-    async def _serve(self, started: "Future[asyncio.AbstractEventLoop]", caller: int) -> None:
+    async def _serve(self, started: Future[asyncio.AbstractEventLoop], caller: int) -> None:
         self._ending = asyncio.Event()
         try:
             if threading.get_native_id() == caller:

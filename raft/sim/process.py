@@ -42,7 +42,7 @@ class Host(Protocol):
     def transmit(self, envelopes: list[Envelope]) -> None:
         """Send messages over the simulated network."""
 
-    def failed(self, process: "Process", error: OSError) -> None:
+    def failed(self, process: Process, error: OSError) -> None:
         """Terminate a process because of a disk error."""
 
 
@@ -60,7 +60,7 @@ class Process:
         config: CoreConfig,
         disk: DiskStorage,
         recovered: Recovered,
-        machine: Callable[["Process"], Machine],
+        machine: Callable[[Process], Machine],
         server: Host,
     ) -> None:
         self.server_id = config.server_id

@@ -74,7 +74,7 @@ class Workload:
     def unrest(self, leader: Process) -> str:
         return ""
 
-    def probe(self, process: Process) -> "Probe":
+    def probe(self, process: Process) -> Probe:
         probe = Probe(process)
         process.read_index(probe.read)
         request_id = next(self._request_ids)
@@ -209,7 +209,7 @@ class Workload:
             self._world.count("changes refused")
             self._go_on(waiting)
 
-    def _go_on(self, waiting: "_Waiting") -> None:
+    def _go_on(self, waiting: _Waiting) -> None:
         if isinstance(waiting.asker, int):
             self._rest(waiting.asker)
 
@@ -218,7 +218,7 @@ class _Waiting(NamedTuple):
     process: Process
     operation: Operation
     key: int
-    asker: "int | Probe"  # The client number or probe that awaits the response.
+    asker: int | Probe  # The client number or probe that awaits the response.
 
 
 class Probe:

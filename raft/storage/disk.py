@@ -132,7 +132,7 @@ class DiskStorage:
     @classmethod
     def create(
         cls, config: StorageConfig, metadata: bytes, files: Files | None = None
-    ) -> "DiskStorage":
+    ) -> DiskStorage:
         """Create the files for a new server. This is atomic with respect to crashes.
 
         Raises DirectoryInUse if the directories are locked, DirectoryNotNew if they already contain
@@ -154,7 +154,7 @@ class DiskStorage:
     @classmethod
     def open(
         cls, config: StorageConfig, files: Files | None = None, *, allow_outdated: bool = False
-    ) -> "tuple[DiskStorage, Recovered]":
+    ) -> tuple[DiskStorage, Recovered]:
         """Open an existing server's storage, and return it along with the recovered state.
 
         Raises DirectoryInUse if it is locked, and OSError if I/O fails. If the files are unusable,

@@ -53,7 +53,7 @@ class Snapshots:
         # Called to free up space when the disk is full, before the operation is retried.
         self.on_full: Callable[[], None] = lambda: None
 
-    def begin(self, meta: SnapshotMeta) -> "SnapshotWriter":
+    def begin(self, meta: SnapshotMeta) -> SnapshotWriter:
         file = self._new_file()
         try:
             return SnapshotWriter(file, meta, self.path(meta))
@@ -61,7 +61,7 @@ class Snapshots:
             file.abort()
             raise
 
-    def receive(self, meta: SnapshotMeta) -> "SnapshotReceiver":
+    def receive(self, meta: SnapshotMeta) -> SnapshotReceiver:
         return SnapshotReceiver(self._new_file(), meta, self.path(meta))
 
     def read(self, meta: SnapshotMeta) -> Iterator[bytes]:
@@ -122,7 +122,7 @@ class Snapshots:
         with self._files.open_for_reading(path) as file:
             return file.seek(0, os.SEEK_END)
 
-    def _new_file(self) -> "_NewFile":
+    def _new_file(self) -> _NewFile:
         path = self._directory / f"{next(self._numbers)}.snap{TEMPORARY}"
         return _NewFile(self._files, path, lambda: self.on_full())
 
@@ -130,7 +130,7 @@ class Snapshots:
 class SnapshotWriter:
     """Writes one snapshot. Finish by calling `commit` or `abort`."""
 
-    def __init__(self, file: "_NewFile", meta: SnapshotMeta, path: Path) -> None:
+    def __init__(self, file: _NewFile, meta: SnapshotMeta, path: Path) -> None:
         self._file = file
         self._path = path
         self._crc = 0
@@ -177,7 +177,7 @@ class SnapshotReceiver:
     cannot fill the disk with garbage.
     """
 
-    def __init__(self, file: "_NewFile", meta: SnapshotMeta, path: Path) -> None:
+    def __init__(self, file: _NewFile, meta: SnapshotMeta, path: Path) -> None:
         self._file = file
         self._path = path
         self._crc, first_frame = _frame(0, encode_meta(meta))

@@ -127,7 +127,7 @@ class Wal:
     @classmethod
     def create(
         cls, files: Files, directory: Path, metadata: bytes, segment_bytes: int = SEGMENT_BYTES
-    ) -> "Wal":
+    ) -> Wal:
         """Create a log in an empty directory."""
         assert len(metadata) <= MAX_METADATA_BYTES, f"{len(metadata)} bytes of metadata"
         wal = cls(files, directory, segment_bytes)
@@ -142,7 +142,7 @@ class Wal:
         directory: Path,
         snapshot_index: int,
         segment_bytes: int = SEGMENT_BYTES,
-    ) -> tuple["Wal", LogImage, bytes]:
+    ) -> tuple[Wal, LogImage, bytes]:
         """Open an existing log, and return it along with its contents and metadata.
 
         Skips the segments covered by a snapshot at `snapshot_index`. Raises CorruptRecord if the

@@ -78,7 +78,7 @@ class _Process:
 
     def start_worker(
         self, loop: asyncio.AbstractEventLoop, _name: str, on_failure: OnFailure
-    ) -> "_Worker":
+    ) -> _Worker:
         self._worker = _Worker(self, loop, on_failure)
         return self._worker
 

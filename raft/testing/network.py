@@ -20,7 +20,7 @@ class MemoryNetwork:
     # The minimum and maximum one-way delay, in seconds.
     delay_seconds = (0.0005, 0.002)
     # The (source, target) directions whose bandwidth is limited
-    bottlenecks: Mapping[tuple[int, int], "Bottleneck"] = {}
+    bottlenecks: Mapping[tuple[int, int], Bottleneck] = {}
 
     def __init__(self, seed: int) -> None:
         self._seed = seed
@@ -71,20 +71,20 @@ class MemoryNetwork:
             self._random[link] = random.Random(f"link {link} {self._seed}")
         return self._random[link].uniform(*self.delay_seconds)
 
-    def open(self, port: "_Port") -> None:
+    def open(self, port: _Port) -> None:
         self._ports[port.getsockname()] = port
 
-    def close(self, port: "_Port") -> None:
+    def close(self, port: _Port) -> None:
         if self._ports.get(port.getsockname()) is port:
             del self._ports[port.getsockname()]
 
-    def find(self, host: str, port: int) -> "_Port | None":
+    def find(self, host: str, port: int) -> _Port | None:
         return self._ports.get((host, port))
 
-    def add(self, end: "_End") -> None:
+    def add(self, end: _End) -> None:
         self._ends.append(end)
 
-    def remove(self, end: "_End") -> None:
+    def remove(self, end: _End) -> None:
         if end in self._ends:
             self._ends.remove(end)
 
@@ -153,7 +153,7 @@ class Bottleneck:
     def queued_bytes(self) -> int:
         return sum(map(len, self._queues.values()))
 
-    def add(self, end: "_End", data: bytes) -> None:
+    def add(self, end: _End, data: bytes) -> None:
         if not self._queues:
             asyncio.get_running_loop().call_later(_STEP_SECONDS, self._step)
         self._queues.setdefault(end, bytearray()).extend(data)
@@ -211,7 +211,7 @@ class _End(asyncio.Transport):
       2. `connection_lost` is called exactly once.
     """
 
-    _other: "_End"
+    _other: _End
     # The dialer and the target of the connection.
     _link: tuple[int, int]
 
@@ -230,7 +230,7 @@ class _End(asyncio.Transport):
         self._is_lost = False
         self._is_reading = True
 
-    def join(self, other: "_End") -> None:
+    def join(self, other: _End) -> None:
         """Connect this end, which has dialed, to the other."""
         self._other, other._other = other, self
         self._link = other._link = (self.source, self._target)

@@ -17,7 +17,7 @@ class Splice:
         members: tuple[int, int],
         inward: Connection,
         onward: Connection,
-        splices: list["Splice"],
+        splices: list[Splice],
     ) -> None:
         """Take over the connections, which lead from the first of `members` to the second."""
         self.members = members
@@ -55,7 +55,7 @@ class Splice:
 class _End(asyncio.Protocol):
     """One of a splice's connections, which writes whatever it receives to the other."""
 
-    other: "_End"
+    other: _End
 
     def __init__(self, splice: Splice) -> None:
         self.transport: asyncio.Transport | None = None

@@ -85,11 +85,11 @@ class PeerStream(asyncio.Protocol):
     def __init__(
         self,
         *,
-        on_frames: Callable[["PeerStream", list[bytes]], None],
-        on_lost: Callable[["PeerStream", str], None],
+        on_frames: Callable[[PeerStream, list[bytes]], None],
+        on_lost: Callable[[PeerStream, str], None],
         max_frame_bytes: int,
         max_silent_ticks: int,
-        streams: set["PeerStream"],
+        streams: set[PeerStream],
         on_partial_frame: Callable[[], None] | None = None,
     ) -> None:
         """Create a stream, which adds itself to `streams` for as long as it is connected.

@@ -84,16 +84,16 @@ class Cluster:
         for member in self.members:
             member.wait_serving()
 
-    def leader(self, seconds: float = START_SECONDS) -> "Member":
+    def leader(self, seconds: float = START_SECONDS) -> Member:
         """Wait for a leader, and return it."""
         return wait_for(self._find_leader, seconds, "a leader")
 
-    def followers(self) -> list["Member"]:
+    def followers(self) -> list[Member]:
         """Return the running members except the leader."""
         leader = self.leader()
         return [member for member in self.answering() if member is not leader]
 
-    def move_leader(self, successor: "Member") -> bool:
+    def move_leader(self, successor: Member) -> bool:
         """Ask the leader to transfer its leadership, and return whether that succeeded.
 
         A transfer fails if it takes longer than the election timeout, for example on a busy disk.
@@ -102,11 +102,11 @@ class Cluster:
         answer = self.leader().request("POST", "/v3/maintenance/transfer-leadership", body=target)
         return answer.status == http.client.OK
 
-    def answering(self) -> list["Member"]:
+    def answering(self) -> list[Member]:
         """Return the members that run and are not paused."""
         return [member for member in self.members if member.running and not member.paused]
 
-    def new_member(self, name: str, *, state: str = "existing") -> "Member":
+    def new_member(self, name: str, *, state: str = "existing") -> Member:
         """Return another member with the flags for joining. It is not started yet."""
         member = self._member(name)
         self.members.append(member)
@@ -139,7 +139,7 @@ class Cluster:
         states = [member.contents() for member in self.answering()]
         return all(state == states[0] for state in states)
 
-    def _find_leader(self) -> "Member | None":
+    def _find_leader(self) -> Member | None:
         for member in self.answering():
             try:
                 if member.is_leader():
@@ -148,10 +148,10 @@ class Cluster:
                 continue
         return None
 
-    def _member(self, name: str) -> "Member":
+    def _member(self, name: str) -> Member:
         return Member(name, self.directory, self.command)
 
-    def _flag(self, members: list["Member"], *, state: str) -> None:
+    def _flag(self, members: list[Member], *, state: str) -> None:
         for member in members:
             member.set_cluster(self.members, state, self.token, self.flags)
 
@@ -201,7 +201,7 @@ class Member:
         ]
 
     def set_cluster(
-        self, members: Iterable["Member"], state: str, token: str, flags: Iterable[str]
+        self, members: Iterable[Member], state: str, token: str, flags: Iterable[str]
     ) -> None:
         """Set the flags for the start in a cluster."""
         self.flags = [
@@ -312,16 +312,16 @@ class Member:
         form: Mapping[str, object] | None = None,
         body: object = None,
         seconds: float = REQUEST_SECONDS,
-    ) -> "Response":
+    ) -> Response:
         """Send a request with `form` fields or a JSON `body` to the client port."""
         return request(
             self.client_url + path, method, form=form, body=body, seconds=seconds, tls=self.tls
         )
 
-    def get(self, key: str, **query: object) -> "Response":
+    def get(self, key: str, **query: object) -> Response:
         return self.request("GET", key_path(key, **query))
 
-    def put(self, key: str, value: str, **form: object) -> "Response":
+    def put(self, key: str, value: str, **form: object) -> Response:
         return self.request("PUT", key_path(key), form={"value": value} | form)
 
     def value(self, key: str, **query: object) -> str | None:

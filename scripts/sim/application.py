@@ -163,7 +163,7 @@ class Etcd:
                 return f"{server_id:x} does not know that it has published itself"
         return self._v3_load.unrest(leader.core.configuration.servers)
 
-    def probe(self, process: Process) -> "Probe":
+    def probe(self, process: Process) -> Probe:
         return Probe(self.world, self.checker, self.members[process.server_id])
 
     def verify(self, leader: Process) -> None:

@@ -85,11 +85,11 @@ class MachineClients:
                 return f"{machine.name} does not reach revision {self.history.revision}"
         return self._load.unrest(tuple(port.server_id for port in ports))
 
-    def _find(self) -> "_ClientPort | None":
+    def _find(self) -> _ClientPort | None:
         ports = self._look_at_members()
         return self._random.choice(ports) if ports else None
 
-    def _look_at_members(self) -> list["_ClientPort"]:
+    def _look_at_members(self) -> list[_ClientPort]:
         """Return the ports of the running members, after letting the history observe new ones."""
         ports = []
         for machine in self._machines():

@@ -93,7 +93,7 @@ class SimulatedPeers:
     heard from. Peers reject a removed member with `MemberRemoved`.
     """
 
-    def __init__(self, process: Process, directory: "Directory", server: MemberServer) -> None:
+    def __init__(self, process: Process, directory: Directory, server: MemberServer) -> None:
         """Create a transport that notifies `server` when a peer rejects this member."""
         self.removed: set[int] = set()
         self._process = process

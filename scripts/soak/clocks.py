@@ -103,7 +103,7 @@ class _Ttls:
         self._began = time.monotonic()
 
     @classmethod
-    async def begin(cls, scene: Scene) -> "_Ttls":
+    async def begin(cls, scene: Scene) -> _Ttls:
         """Create them. Raises Unhealthy."""
         ttls = cls(scene)
         grant = LeaseGrantRequest(TTL_SECONDS)

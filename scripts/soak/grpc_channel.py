@@ -184,7 +184,7 @@ class GrpcChannel:
             response_deserializer=decode or method.response.decode,
         )
 
-    def reconnect(self) -> "GrpcChannel":
+    def reconnect(self) -> GrpcChannel:
         """Return a channel to this member with a connection of its own."""
         return GrpcChannel(self._clock, self.endpoint, self._metadata, [*OPTIONS, ALONE])
 

@@ -46,7 +46,7 @@ class Workload(Protocol):
     def clients(self) -> list[Any]:
         """Return the coroutines of the clients, which end after `Client.stopping` is set."""
 
-    async def check(self, client: "Client") -> list[str]:
+    async def check(self, client: Client) -> list[str]:
         """Return the problems, when the round is over and the cluster is healthy."""
 
 

@@ -64,7 +64,7 @@ def site() -> Iterator[str]:
         server.shutdown()
 
 
-def search(page: "Page", query: str) -> None:  # noqa: F811
+def search(page: Page, query: str) -> None:  # noqa: F811
     """Type a query into the search box, and wait for its results."""
     box = page.get_by_role("textbox", name="Search")
     status = page.locator(".md-search-result__meta")
@@ -78,7 +78,7 @@ def search(page: "Page", query: str) -> None:  # noqa: F811
 
 def test_search_finds_the_right_section_and_prefers_user_pages(
     site: str,
-    page: "Page",  # noqa: F811
+    page: Page,  # noqa: F811
 ) -> None:
     page.goto(f"{site}/index.html")
     found = {}
@@ -99,7 +99,7 @@ def test_search_finds_the_right_section_and_prefers_user_pages(
         assert not off_topic[0], (query, links)
 
 
-def test_link_to_a_flag_shows_its_whole_description_on_a_phone(site: str, page: "Page") -> None:  # noqa: F811
+def test_link_to_a_flag_shows_its_whole_description_on_a_phone(site: str, page: Page) -> None:  # noqa: F811
     page.set_viewport_size({"width": 375, "height": 667})
     page.goto(f"{site}/reference/configuration.html#--snapshot-count")
     description = page.locator(":target + p")

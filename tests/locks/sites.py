@@ -51,7 +51,7 @@ class Program:
     def crash(self) -> None:
         raise NotImplementedError
 
-    def attempt(self, wait_seconds: float | None = None) -> "Attempt":
+    def attempt(self, wait_seconds: float | None = None) -> Attempt:
         return Attempt(self, wait_seconds)
 
 
@@ -294,7 +294,7 @@ def etcd_site(kind: type[EtcdProgram], servers: int = 1) -> Iterator[EtcdSite]:
 class RaftProgram(Program):
     loss_error = timeout_error = raft.TimedOut
 
-    def __init__(self, site: "RaftSite", server_id: int, ttl_seconds: int) -> None:
+    def __init__(self, site: RaftSite, server_id: int, ttl_seconds: int) -> None:
         self.loop = site.loop
         self._cluster = site.cluster
         self._server = site.cluster.servers[server_id]

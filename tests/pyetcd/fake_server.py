@@ -145,7 +145,7 @@ class FakeServer:
             done(None)
 
     @property
-    def hooks(self) -> "FakeServer":
+    def hooks(self) -> FakeServer:
         return self
 
     def check_full_disks(self, done: Callable[[bool], None]) -> None:
@@ -157,7 +157,7 @@ class FakeServer:
         self.waiting.append(done)
 
     @property
-    def member_changes(self) -> "FakeServer":
+    def member_changes(self) -> FakeServer:
         """This object also stands in for `MemberChanges`."""
         return self
 

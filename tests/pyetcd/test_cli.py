@@ -58,7 +58,7 @@ class Service:
         # Called once after the start.
         self.then: Callable[[], None] = lambda: None
 
-    async def start(self, on_end: Callable[[], None]) -> "Service":
+    async def start(self, on_end: Callable[[], None]) -> Service:
         self.started = True
         self.on_end = on_end
         asyncio.get_running_loop().call_soon(self.then)

@@ -38,7 +38,7 @@ class Journal:
         self.count = int(count)
 
 
-async def answer(server: "raft.Server[int]", journal: Journal, line: str) -> object:
+async def answer(server: raft.Server[int], journal: Journal, line: str) -> object:
     match line.split():
         case ["propose", text]:
             return await server.propose(text.encode())

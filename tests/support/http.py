@@ -128,21 +128,21 @@ class Wire:
         self.lost = False
         self.protocol.connection_made(self.transport)
 
-    def send(self, *parts: bytes) -> "Wire":
+    def send(self, *parts: bytes) -> Wire:
         """Send data; the server receives each part in a separate read."""
         for part in parts:
             if not self.transport.closing:
                 self.protocol.data_received(part)
         return self.settle()
 
-    def settle(self) -> "Wire":
+    def settle(self) -> Wire:
         """Report a closed connection, as the event loop does in its next turn."""
         if self.transport.closing and not self.transport.buffer and not self.lost:
             self.lost = True
             self.protocol.connection_lost(None)
         return self
 
-    def send_eof(self) -> "Wire":
+    def send_eof(self) -> Wire:
         """Close the client's side of the connection."""
         if not self.protocol.eof_received():
             self.transport.close()
@@ -154,7 +154,7 @@ class Wire:
         self.lost = True
         self.protocol.connection_lost(ConnectionResetError())
 
-    def pass_seconds(self, count: int) -> "Wire":
+    def pass_seconds(self, count: int) -> Wire:
         """Call the listener's timer once for each second."""
         for _ in range(count):
             self.now += 1

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture(scope="module")
-def browser() -> "Iterator[Browser]":
+def browser() -> Iterator[Browser]:
     """The browser; without one, the test is skipped.
 
     Playwright's event loop counts as running until it stops, so no asyncio test could run after a
@@ -44,7 +44,7 @@ def browser() -> "Iterator[Browser]":
 
 
 @pytest.fixture
-def context(browser: "Browser") -> "Iterator[BrowserContext]":
+def context(browser: Browser) -> Iterator[BrowserContext]:
     """A window without history, whose pages must cause no errors."""
     context = browser.new_context()
     context.set_default_timeout(TIMEOUT_MILLISECONDS)
@@ -56,14 +56,14 @@ def context(browser: "Browser") -> "Iterator[BrowserContext]":
 
 
 @pytest.fixture
-def page(context: "BrowserContext") -> "Page":
+def page(context: BrowserContext) -> Page:
     """One page."""
     return context.new_page()
 
 
 @pytest.fixture
 def local_cluster(
-    browser: "Browser", tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[LocalCluster]:
     """The cluster of `make run`."""
     # Otherwise, a member can only be added in the first seconds after another one is isolated.
@@ -82,7 +82,7 @@ def peer_url() -> Iterator[str]:
 
 
 @pytest.fixture
-def etcd(etcd: "Server") -> "Iterator[Server]":
+def etcd(etcd: Server) -> Iterator[Server]:
     """An empty server. The browser ends the watches of a closed page some time later."""
     yield etcd
     wait_for(lambda: not etcd.watched(), 20, "the end of all watches")

@@ -51,7 +51,7 @@ class Branches:
         self._chains: dict[Name, list[ChangeFile]] = {}
         self._shipped_at: dict[ChangeFile, float] = {}
 
-    def limited_to(self, histories: list[History]) -> "Branches":
+    def limited_to(self, histories: list[History]) -> Branches:
         """Return the relations that would hold if the location had only these histories."""
         limited = Branches(self.location, self.listing._replace(histories=histories))
         limited._chains, limited._shipped_at = self._chains, self._shipped_at

@@ -44,13 +44,13 @@ class Name(NamedTuple):
     stem: str
 
     @staticmethod
-    def create(moment: int, cluster_id: int, member: str) -> "Name":
+    def create(moment: int, cluster_id: int, member: str) -> Name:
         stamp = time.strftime(_TIME, time.gmtime(moment))
         member = _NOT_IN_NAME.sub("_", member)[:_MEMBER_CHARACTERS]
         return Name(moment, cluster_id, f"{stamp}-{cluster_id:x}-{member}")
 
     @staticmethod
-    def of_file(file: str) -> "Name | None":
+    def of_file(file: str) -> Name | None:
         """Parse the file name of a full backup. Return None for any other file."""
         return next(
             (name for name in _parse([file.removesuffix(_SUFFIX)]) if name.file == file), None
@@ -77,7 +77,7 @@ class Backup(NamedTuple):
     namesakes: int = 0
 
     @property
-    def history_id(self) -> "HistoryId":
+    def history_id(self) -> HistoryId:
         return self.name.cluster_id, self.summary.generation, self.namesakes
 
     @property

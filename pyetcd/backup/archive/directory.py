@@ -46,7 +46,7 @@ class Directory:
     def local_copy(self, name: str) -> AbstractContextManager[Path]:
         return nullcontext(self.path / name)
 
-    def upload(self, name: str, size: int, reserve: int) -> "_Upload":
+    def upload(self, name: str, size: int, reserve: int) -> _Upload:
         path = self.path / name
         # Use a fixed temporary name, so that the next upload reclaims anything left by a crash.
         unfinished = path.with_name(self._writer + UNFINISHED)

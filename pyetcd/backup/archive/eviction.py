@@ -33,7 +33,7 @@ class Inventory:
         listing: Listing,
         history: History,
         config: BackupConfig,
-        previous: "Inventory | None",
+        previous: Inventory | None,
     ) -> None:
         """Measure the files, reusing the `previous` sizes of folders that no longer grow."""
         self._location = location

@@ -58,7 +58,7 @@ class End(NamedTuple):
     # The time of the latest full backup. Unlike the index, it advances while the cluster is idle.
     time: int
 
-    def includes(self, other: "End") -> bool:
+    def includes(self, other: End) -> bool:
         """Return whether `other` is in the same history and ends at or before this point."""
         if self.cluster_id != other.cluster_id or other.time > self.time:
             return False

@@ -44,14 +44,14 @@ class Stop(NamedTuple):
     shipped: int = 0
 
     @staticmethod
-    def of(server: MemberServer) -> "Stop":
+    def of(server: MemberServer) -> Stop:
         log = server.node.core.log
         applied = max(server.applier.raft_index, log.base.index)
         pending = log.slice(applied + 1, _EVERYTHING) if applied < log.last_index else []
         return Stop.after(applied, pending)
 
     @staticmethod
-    def after(index: int, entries: Sequence[Entry]) -> "Stop":
+    def after(index: int, entries: Sequence[Entry]) -> Stop:
         """Return the end of a log in which `entries` follow `index`."""
         # When members stop together, an election often leaves a new leader's first entries behind.
         writes = (entry.index for entry in entries if entry.data and not sets_clock(entry))

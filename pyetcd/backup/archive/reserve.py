@@ -27,7 +27,7 @@ class Sizes(NamedTuple):
     log: int
 
     @staticmethod
-    def of(server: MemberServer) -> "Sizes":
+    def of(server: MemberServer) -> Sizes:
         budget, log = server.budget, server.node.core.unsnapshotted_bytes
         # Both are upper bounds: the first includes memory overhead, and the second overwrites.
         state = min(budget.size + budget.history_size, server.applier.snapshot_bytes + log)

@@ -143,7 +143,7 @@ class TlsFiles(NamedTuple):
         """Like `named`, but without keys and revocation lists."""
         return [pair for pair in self.named() if pair[0].endswith(("cert-file", "ca-file"))]
 
-    def with_absolute_paths(self) -> "TlsFiles":
+    def with_absolute_paths(self) -> TlsFiles:
         """Return a copy with absolute paths, which survive a change of the working directory."""
         paths: dict[str, Any] = {
             name: path and os.path.abspath(path)

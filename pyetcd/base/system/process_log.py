@@ -20,7 +20,7 @@ from pyetcd.base.system.log_outputs import JOURNAL, STREAMS, Journal, LogFile, R
 WAIT_SECONDS: Final = 0.05
 
 # The open outputs, by their names in `--log-outputs`
-outputs: Final[dict[str, "QueuedOutput"]] = {}
+outputs: Final[dict[str, QueuedOutput]] = {}
 
 
 class QueuedOutput:

@@ -107,7 +107,7 @@ class ResponseOp(Response):
     response_range: RangeResponse
     response_put: PutResponse
     response_delete_range: DeleteRangeResponse
-    response_txn: "TxnResponse"
+    response_txn: TxnResponse
 
 
 class TxnResponse(Response):

@@ -11,7 +11,7 @@ from pyetcd.protocol.messages import lease, rpc
 class Lease:
     """A lease with its `id`, and the `ttl` in seconds that the server granted."""
 
-    def __init__(self, lease_id: int, ttl: int, etcd_client: "LeaseMethods") -> None:
+    def __init__(self, lease_id: int, ttl: int, etcd_client: LeaseMethods) -> None:
         self.id = lease_id
         self.ttl = ttl
         self.etcd_client = etcd_client

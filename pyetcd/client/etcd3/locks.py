@@ -35,7 +35,7 @@ class Lock:
 
     lock_prefix = "/locks/"
 
-    def __init__(self, name: Text, ttl: int = 60, etcd_client: "LockMethods | None" = None) -> None:
+    def __init__(self, name: Text, ttl: int = 60, etcd_client: LockMethods | None = None) -> None:
         self.name = name
         self.ttl = ttl
         if etcd_client is not None:

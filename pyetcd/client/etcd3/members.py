@@ -36,7 +36,7 @@ class Member:
         name: str,
         peer_urls: Iterable[str],
         client_urls: Iterable[str],
-        etcd_client: "ClusterMethods",
+        etcd_client: ClusterMethods,
     ) -> None:
         self.id = id
         self.name = name

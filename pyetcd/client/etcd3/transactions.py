@@ -102,8 +102,8 @@ class Delete:
 @dataclass(eq=False)
 class Txn:
     compare: Iterable[BaseCompare]
-    success: "Iterable[Operation] | None" = None
-    failure: "Iterable[Operation] | None" = None
+    success: Iterable[Operation] | None = None
+    failure: Iterable[Operation] | None = None
 
     def build_message(self) -> rpc.TxnRequest:
         return rpc.TxnRequest(

@@ -37,7 +37,7 @@ class Node:
     value: str = ""
     is_dir: bool = False
     # The children of a directory, sorted by key if the request asked for that.
-    nodes: tuple["Node", ...] = ()
+    nodes: tuple[Node, ...] = ()
     created_index: int = 0
     modified_index: int = 0
     # An RFC 3339 timestamp, or "" if the key does not expire.

@@ -126,7 +126,7 @@ class AsyncBlock[T](_Explained, AbstractAsyncContextManager[T]):
         self.subject = subject
         return self
 
-    def again(self) -> "AsyncBlock[T]":
+    def again(self) -> AsyncBlock[T]:
         """Return a new context manager for the same call, since a manager is single-use."""
         self.is_used = True
         return AsyncBlock(self._create)

@@ -15,7 +15,7 @@ class Feed:
     time, and is started again when a caller next finds no result.
     """
 
-    def __init__(self, produce: Callable[[], Awaitable[object]], running: set["Feed"]) -> None:
+    def __init__(self, produce: Callable[[], Awaitable[object]], running: set[Feed]) -> None:
         """Create a feed, which is in the set `running` whenever its producer is running."""
         self._produce = produce
         self._running = running

@@ -28,7 +28,7 @@ _FIRST_PAUSE_SECONDS: Final = 1.0
 _LAST_PAUSE_SECONDS: Final = 10.0
 
 # The job whose function has made the current call, and so cannot wait for that job
-_caller: Final[ContextVar["AsyncLeaderJob | None"]] = ContextVar("leader_job", default=None)
+_caller: Final[ContextVar[AsyncLeaderJob | None]] = ContextVar("leader_job", default=None)
 
 
 class AsyncLeaderJob:

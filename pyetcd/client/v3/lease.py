@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 DEFAULT_TTL_SECONDS: Final = 10
 
 # The leases that this process is keeping alive, and their event loops
-_kept: Final["dict[Lease, asyncio.AbstractEventLoop]"] = {}
+_kept: Final[dict[Lease, asyncio.AbstractEventLoop]] = {}
 
 
 class Lease:

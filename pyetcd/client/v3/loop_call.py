@@ -17,7 +17,7 @@ from pyetcd.client.errors import Closed
 class Latch:
     """A one-time signal from the loop's thread to a single waiting thread."""
 
-    def __init__(self, lock: "threading.Lock") -> None:
+    def __init__(self, lock: threading.Lock) -> None:
         self._closed = lock
         self._closed.acquire()
         self._is_open = False
@@ -39,8 +39,8 @@ class LoopCall[T]:
         self,
         loop: asyncio.AbstractEventLoop,
         coroutine: Coroutine[Any, Any, T],
-        running: set["asyncio.Task[Any]"],
-        create_lock: Callable[[], "threading.Lock"],
+        running: set[asyncio.Task[Any]],
+        create_lock: Callable[[], threading.Lock],
     ) -> None:
         """Prepare a call, whose task is in the set `running` until it is done."""
         self._loop = loop
@@ -88,7 +88,7 @@ class LoopCall[T]:
         else:
             self._task.cancel()
 
-    def _on_done(self, task: "asyncio.Task[T] | None" = None) -> None:
+    def _on_done(self, task: asyncio.Task[T] | None = None) -> None:
         if task is not None:
             self._running.discard(task)
             if not task.cancelled():

@@ -24,7 +24,7 @@ from pyetcd.client.v3.wire import Get, KeyValue, Listing, range_of
 WATCH_RETRY_SECONDS: Final = 0.5
 
 # The views that have waiters, by client, namespace, name and limit
-_views: Final["dict[tuple[object, bytes, str, int], _QueueView]"] = {}
+_views: Final[dict[tuple[object, bytes, str, int], _QueueView]] = {}
 
 
 async def wait_for_slot(

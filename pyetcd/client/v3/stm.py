@@ -120,7 +120,7 @@ class AsyncStm:
             if revision or result.revision == self._revision:
                 return result.found[0]
 
-    async def _commit(self, conditions: list[Compare]) -> "AsyncStm | None":
+    async def _commit(self, conditions: list[Compare]) -> AsyncStm | None:
         """Commit the writes. Return None on success, or a new transaction if a retry is needed."""
         retry = AsyncStm(self._txn)
         if self._is_compacted:

@@ -66,7 +66,7 @@ class Watch(Iterator[Event]):
 class _Batches(AsyncIterator[Batch]):
     """A batch iterator that, unlike a generator, can be resumed after a TimeoutError."""
 
-    def __init__(self, stream: "EventStream", progress: bool) -> None:
+    def __init__(self, stream: EventStream, progress: bool) -> None:
         self._stream = stream
         self._progress = progress
 

@@ -67,7 +67,7 @@ class WatchStreams:
 class _Watch(Messages[WatchResponse]):
     """One watch on a stream, and the responses that it has not read yet."""
 
-    def __init__(self, stream: "_Stream", request: WatchCreateRequest) -> None:
+    def __init__(self, stream: _Stream, request: WatchCreateRequest) -> None:
         self.request = request
         # The ID that the server has confirmed
         self.id: int | None = None
@@ -132,7 +132,7 @@ class _Stream:
     """One stream, which is closed when its last watch leaves."""
 
     def __init__(
-        self, endpoints: Endpoints, streams: list["_Stream"], open_stream: Open, log_in: LogIn
+        self, endpoints: Endpoints, streams: list[_Stream], open_stream: Open, log_in: LogIn
     ) -> None:
         # An ordered set
         self.watches: dict[_Watch, None] = {}

@@ -256,8 +256,8 @@ class Txn(_Part):
     """
 
     compare: Iterable[Compare]
-    then: Iterable["Operation"]
-    otherwise: Iterable["Operation"] = ()
+    then: Iterable[Operation]
+    otherwise: Iterable[Operation] = ()
 
     def __post_init__(self) -> None:
         """Raise TypeError for an item of the wrong kind, which the server would ignore."""
@@ -306,10 +306,10 @@ class TxnResult:
     found: tuple[KeyValue | None, ...]
     # The remaining fields are excluded from repr and ==, for backward compatibility.
     _: KW_ONLY
-    listings: tuple["Listing", ...] = field(default=(), repr=False, compare=False)
+    listings: tuple[Listing, ...] = field(default=(), repr=False, compare=False)
     previous: tuple[KeyValue, ...] = field(default=(), repr=False, compare=False)
     deleted: int = field(default=0, repr=False, compare=False)
-    nested: tuple["TxnResult", ...] = field(default=(), repr=False, compare=False)
+    nested: tuple[TxnResult, ...] = field(default=(), repr=False, compare=False)
 
     def __bool__(self) -> bool:
         if not self.succeeded:

@@ -56,7 +56,7 @@ class Batch:
     # The keys that an import deletes. Such a batch is the only one, and may have no puts.
     pruned: list[bytes] = field(default_factory=list)
     # Completes the batch just before it is written
-    prepare: Callable[["Batch"], Awaitable[None]] | None = None
+    prepare: Callable[[Batch], Awaitable[None]] | None = None
 
     def targets(self) -> list[bytes]:
         return [put.key for put in self.puts] + self.pruned

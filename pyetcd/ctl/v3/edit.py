@@ -32,7 +32,7 @@ class Version:
     revision: int = 0
 
     @staticmethod
-    def of(name: str, found: list[KeyValue]) -> "Version":
+    def of(name: str, found: list[KeyValue]) -> Version:
         """Build a Version from the result of a read. Raises Failed if the value is binary."""
         if not found:
             return Version("")

@@ -136,7 +136,7 @@ async def _interactive(cluster: ClusterClient) -> None:
     raise failure("error reading watch request line: EOF", Exit.INVALID_INPUT)
 
 
-async def _show_progress(followed: list["_Watch"]) -> None:
+async def _show_progress(followed: list[_Watch]) -> None:
     """Print the current revision once for each watch, after that watch has caught up."""
     for running in list(followed):
         try:
@@ -147,7 +147,7 @@ async def _show_progress(followed: list["_Watch"]) -> None:
             click.echo("a watch is still printing old events, or no member is responding", err=True)
 
 
-async def _follow_line(cluster: ClusterClient, line: str, followed: list["_Watch"]) -> None:
+async def _follow_line(cluster: ClusterClient, line: str, followed: list[_Watch]) -> None:
     """Run the watch in `line` and print any errors. `followed` lists the watch while it runs."""
     running = None
     try:

@@ -34,7 +34,7 @@ class Issue(NamedTuple):
     def is_critical(self) -> bool:
         return self.severity == _CRITICAL or self.stops_writes
 
-    def covers(self, later: "Issue") -> bool:
+    def covers(self, later: Issue) -> bool:
         """Return whether a later issue is this one, and no more severe."""
         if later.is_critical and not self.is_critical:
             return False

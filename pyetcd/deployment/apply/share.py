@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 
-def respond(root: str, request: bytes, is_shared: "Callable[[str], bool]" = bool) -> bytes:
+def respond(root: str, request: bytes, is_shared: Callable[[str], bool] = bool) -> bytes:
     """Return the response to a request, which is a JSON list of an operation and its arguments.
 
     A response is compressed. It has a line of JSON with an error and a result, and then any data.

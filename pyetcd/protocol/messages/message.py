@@ -83,7 +83,7 @@ class Message:
         return self.write([])
 
     @staticmethod
-    def decode(data: bytes) -> "Message":
+    def decode(data: bytes) -> Message:
         """Decode the binary form, ignoring unknown fields. Raises `DecodeError` on bad input."""
         raise NotImplementedError
 

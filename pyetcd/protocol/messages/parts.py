@@ -26,7 +26,7 @@ class Parts(Message):
     """
 
     def __init__(
-        self, name: str, draw: "Callable[[], Iterable[Message | None]]", collected_bytes: int = 0
+        self, name: str, draw: Callable[[], Iterable[Message | None]], collected_bytes: int = 0
     ) -> None:
         """Create a message from the parts that `draw` yields.
 
@@ -48,7 +48,7 @@ class Parts(Message):
         # The pins on the versions that the message refers to
         self.pins: list[Any] = []
 
-    def draw_last(self) -> "Iterable[Message | None]":
+    def draw_last(self) -> Iterable[Message | None]:
         """Like `draw`, but for the final pass, which sends the message."""
         for source in self.sources or []:
             if not isinstance(source, list):

@@ -34,7 +34,7 @@ class Revisions(NamedTuple):
     v2_index: int = 0
     revision: int = 0
 
-    def merge(self, other: "Revisions") -> "Revisions":
+    def merge(self, other: Revisions) -> Revisions:
         return Revisions(max(self.v2_index, other.v2_index), max(self.revision, other.revision))
 
 
@@ -57,12 +57,12 @@ class Bump(NamedTuple):
     def needs_floor(self) -> bool:
         return self.asks_for_floor or max(self.known) >= JUMPED
 
-    def above(self, evidence: Revisions) -> "Bump":
+    def above(self, evidence: Revisions) -> Bump:
         """Return a bump that also exceeds `evidence`."""
         index, revision = (min(number, MAX_KNOWN) for number in self.known.merge(evidence))
         return Bump(index, revision, self.step, self.asks_for_floor)
 
-    def merge(self, other: "Bump") -> "Bump":
+    def merge(self, other: Bump) -> Bump:
         """Return a bump that satisfies both."""
         step, asks = max(self.step, other.step), self.asks_for_floor or other.asks_for_floor
         return Bump(self.known_index, self.known_revision, step, asks).above(other.known)
@@ -84,7 +84,7 @@ class Bump(NamedTuple):
         return Revisions(index + step, revision + step).merge(least)
 
     @staticmethod
-    def decode(value: object) -> "Bump":
+    def decode(value: object) -> Bump:
         """Parse a bump from decoded msgpack or JSON. Raises ValueError if it is malformed."""
         match value:
             case [int(index), int(revision), int(step), bool(asks_for_floor)] if all(

@@ -48,7 +48,7 @@ def _ignore(reason: str, seconds: float) -> None:
 class Pin:
     """Retains a past state of a store. Its owner must call `release` on every exit path."""
 
-    def __init__(self, unregister: Callable[["Pin"], None], position: int, size: int = 0) -> None:
+    def __init__(self, unregister: Callable[[Pin], None], position: int, size: int = 0) -> None:
         self._unregister = unregister
         # The oldest state that the reader needs, on a scale that the store chooses
         self.position = position
@@ -64,7 +64,7 @@ class Pin:
             self._is_released, self.interrupt = True, _ignore
             self._unregister(self)
 
-    def release_under_pressure(self) -> "Pin":
+    def release_under_pressure(self) -> Pin:
         """Make the pin yield to the first interruption, for a reader that can do without it."""
         self.interrupt = lambda _reason, _seconds: self.release()
         return self

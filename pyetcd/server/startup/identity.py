@@ -78,7 +78,7 @@ class Identity(NamedTuple):
         return packed
 
     @staticmethod
-    def decode(data: bytes) -> "Identity":
+    def decode(data: bytes) -> Identity:
         """Decode a stored identity. Raises BadIdentity if `data` is malformed."""
         try:
             value = msgpack.unpackb(data, unicode_errors="surrogatepass")

@@ -132,7 +132,7 @@ class Accounts:
         else:
             self._propose_user(request, wanted, "")
 
-    def _hash(self, request: Request, wanted: "_UserBody", done: Callable[[str], None]) -> None:
+    def _hash(self, request: Request, wanted: _UserBody, done: Callable[[str], None]) -> None:
         """Hash a new password. Setting root's shared password again keeps it shared."""
         passwords, password = self._guard.passwords, wanted.password.encode()
         shared = self._guard.shared_root_hash if wanted.name == ROOT else None
@@ -149,7 +149,7 @@ class Accounts:
 
         passwords.check(password, stored, requester, on_checked)
 
-    def _propose_user(self, request: Request, wanted: "_UserBody", password_hash: str) -> None:
+    def _propose_user(self, request: Request, wanted: _UserBody, password_hash: str) -> None:
         command: tuple[Any, ...]
         if wanted.grant or wanted.revoke:
             command = UpdateUser(wanted.name, password_hash, wanted.grant, wanted.revoke)

@@ -96,7 +96,7 @@ class Event:
             size += len(self.prev_node.value)
         return size
 
-    def seen_after(self, seconds: int) -> "Event":
+    def seen_after(self, seconds: int) -> Event:
         """Return a copy whose node shows a TTL that is `seconds` shorter, but not less than 1."""
         node = self.node
         if node is None or node.expiration is None:

@@ -79,7 +79,7 @@ class EventHistory:
         return None
 
     @classmethod
-    def restore(cls, first_index: int, events: list[Event | None]) -> "EventHistory":
+    def restore(cls, first_index: int, events: list[Event | None]) -> EventHistory:
         history = cls()
         if events:
             history.first_index = first_index

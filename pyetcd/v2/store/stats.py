@@ -37,7 +37,7 @@ class StoreStats:
         return counters[_READS:]
 
     @classmethod
-    def from_writes(cls, counters: tuple[int, ...]) -> "StoreStats":
+    def from_writes(cls, counters: tuple[int, ...]) -> StoreStats:
         """Restore the write counters from a snapshot. The read counters start at 0."""
         return cls(*(0,) * _READS, *counters)
 

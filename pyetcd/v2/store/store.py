@@ -381,12 +381,12 @@ class Store:
         return Capture(self.index, nodes, events, self.stats.writes())
 
     @classmethod
-    def restore(cls, chunks: Iterable[bytes]) -> "Store":
+    def restore(cls, chunks: Iterable[bytes]) -> Store:
         """Decode a snapshot without reading past its end. Raises CorruptSnapshot if invalid."""
         return finish(cls.restore_in_steps(chunks))
 
     @classmethod
-    def restore_in_steps(cls, chunks: Iterable[bytes]) -> "Steps[Store]":
+    def restore_in_steps(cls, chunks: Iterable[bytes]) -> Steps[Store]:
         """Like `restore`, but yield between chunks."""
         restorer = Restorer()
         for chunk in chunks:
@@ -402,7 +402,7 @@ class Store:
         store._tree = restorer.tree
         return store
 
-    def install(self, newer: "Store") -> None:
+    def install(self, newer: Store) -> None:
         """Replace the state with that of a newer store, which must not be used afterwards.
 
         Watchers receive the events that they have missed. The read counters are preserved.

@@ -39,7 +39,7 @@ class PathWatcher:
     # Called if the member installs a snapshot and some events that the watcher still needs are no
     # longer in the snapshot's history
     on_lost: Callable[[], None]
-    hub: "WatcherHub"
+    hub: WatcherHub
     # A matching event from the history, if any. A watcher with such an event is never registered,
     # even if it is a stream, because in etcd such a stream receives no further events.
     history_event: Event | None
@@ -54,7 +54,7 @@ class PathWatcher:
         start_index: int,
         on_event: Callable[[Event], None],
         on_lost: Callable[[], None],
-        hub: "WatcherHub",
+        hub: WatcherHub,
     ) -> None:
         self.path = path
         self.recursive = recursive

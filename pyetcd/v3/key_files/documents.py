@@ -58,7 +58,7 @@ class Node(NamedTuple):
     """A scalar, a list or a mapping. A YAML alias resolves to the same node as its anchor."""
 
     line: int
-    content: "str | bytes | list[Node] | dict[str, Node]"
+    content: str | bytes | list[Node] | dict[str, Node]
     # Whether a scalar is written so that other parsers may read it as a number or as null
     is_plain: bool = False
 

@@ -53,7 +53,7 @@ class KeyRanges:
         end = self._ends[position]
         return not end or (key < end and range_end != b"\0" and range_end <= end)
 
-    def contain_all(self, other: "KeyRanges") -> bool:
+    def contain_all(self, other: KeyRanges) -> bool:
         """Return whether `other` is a subset of this set."""
         return all(self.contain(*part) for part in other.within(b"", b"\0"))
 

@@ -259,7 +259,7 @@ class _Deleted:
         self._starts[first:last] = [start]
         self._ends[first:last] = [end]
 
-    def add_all(self, other: "_Deleted") -> None:
+    def add_all(self, other: _Deleted) -> None:
         """Merge in the ranges of `other`, which must not be used afterwards."""
         if len(self._starts) < len(other._starts):
             # Merge the smaller set into the larger to avoid re-adding ranges at each nesting level.

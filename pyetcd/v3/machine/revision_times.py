@@ -56,7 +56,7 @@ class RevisionTimes:
         self._clocks: list[Clock] = []
         self._trusted: list[bool] = []
 
-    def install(self, other: "RevisionTimes") -> None:
+    def install(self, other: RevisionTimes) -> None:
         self._seconds, self._writers = other._seconds, other._writers
         self._users, self._places = other._users, other._places
         self._set_clocks(other._clocks)

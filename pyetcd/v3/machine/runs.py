@@ -43,7 +43,7 @@ class Runs:
     def __len__(self) -> int:
         return len(self._revisions)
 
-    def jump_to(self, revision: int, *, keep: int) -> "Runs":
+    def jump_to(self, revision: int, *, keep: int) -> Runs:
         """Return runs that can continue at a distant `revision`, with the last `keep` of these."""
         runs = zip(self._revisions[-keep:], self._numbers[-keep:], strict=True)
         closed = [(self._first + distance, number) for distance, number in runs]
@@ -142,7 +142,7 @@ class Runs:
         return max(number for _, number in runs)
 
 
-def _pages(first: int, revisions: "array[int]", numbers: "array[int]", end: int) -> Iterator[Page]:
+def _pages(first: int, revisions: array[int], numbers: array[int], end: int) -> Iterator[Page]:
     for start in range(0, end, _PAGE_RUNS):
         stop = min(start + _PAGE_RUNS, end)
         if start:

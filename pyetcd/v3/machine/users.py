@@ -345,7 +345,7 @@ class V3Auth:
         return pack_in_steps([self.revision, self.enabled, users, roles, tokens])
 
     @staticmethod
-    def decode(value: object) -> "V3Auth":
+    def decode(value: object) -> V3Auth:
         """Rebuild the state from an unpacked capture. Raises BadAuth if `value` is malformed."""
         match value:
             case [int() as revision, bool() as enabled, [*users], [*roles], [*tokens]]:
@@ -361,7 +361,7 @@ class V3Auth:
             case _:
                 raise BadAuth(f"invalid auth state of type {type(value).__name__}")
 
-    def install(self, other: "V3Auth") -> None:
+    def install(self, other: V3Auth) -> None:
         """Replace the state in place, because the services hold references to this object."""
         self.enabled = other.enabled
         self.users = other.users

@@ -102,7 +102,7 @@ class V3Audit:
         if not starts or event.start(partial(self._resume, method, request, audited)):
             audited.run(method, request)
 
-    def _resume(self, method: UnaryMethod, request: Message, call: "_AuditedCall") -> None:
+    def _resume(self, method: UnaryMethod, request: Message, call: _AuditedCall) -> None:
         """Run a method whose record is written, unless the permission was revoked meanwhile."""
         try:
             self._guard.admit(request, call, method, call.fail)

@@ -82,7 +82,7 @@ class _Wait:
     is_cancellable: bool
     is_finite: bool
 
-    def __await__(self) -> Generator["_Wait", Any, Any]:
+    def __await__(self) -> Generator[_Wait, Any, Any]:
         return (yield self)
 
 

@@ -47,7 +47,7 @@ class _Batch:
 
     __slots__ = ("is_late", "late_at", "renewals")
 
-    def __init__(self, renewals: "list[Renewal]", late_at: float) -> None:
+    def __init__(self, renewals: list[Renewal], late_at: float) -> None:
         # The renewals that have had no response yet, by their position in the command
         self.renewals = dict(enumerate(renewals))
         self.late_at = late_at
@@ -70,7 +70,7 @@ class KeepAliveService(Service):
         self._batches: dict[_Batch, None] = {}
         self._is_timer_set = False
 
-    def keep_alive(self, call: Call) -> "KeepAlive":
+    def keep_alive(self, call: Call) -> KeepAlive:
         return KeepAlive(self, call)
 
     def note_holder(self, lease_id: int, user: str, address: str) -> None:
@@ -82,7 +82,7 @@ class KeepAliveService(Service):
         if len(self.holders) > 2 * len(leases) + 1000:
             self.holders = {id: holder for id, holder in self.holders.items() if leases.get(id)}
 
-    def renew(self, renewal: "Renewal", call: Call, *, may_wait: bool) -> None:
+    def renew(self, renewal: Renewal, call: Call, *, may_wait: bool) -> None:
         if call.is_patient:
             # A shared command would be rejected early for the sake of the other clients.
             self._propose([renewal], call)
@@ -113,7 +113,7 @@ class KeepAliveService(Service):
         if renewals:
             self._propose(renewals, None)
 
-    def _propose(self, renewals: "list[Renewal]", call: Call | None) -> None:
+    def _propose(self, renewals: list[Renewal], call: Call | None) -> None:
         command = RenewLeases(tuple([request.ID for _, request in renewals]))
         batch = _Batch(renewals, self.server.loop_time() + LATE_SECONDS)
         self._batches[batch] = None

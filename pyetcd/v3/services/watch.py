@@ -62,7 +62,7 @@ class WatchService(Service):
         # The open streams, as an ordered set
         self.streams: dict[WatchStream, None] = {}
 
-    def watch(self, call: Call) -> "WatchStream":
+    def watch(self, call: Call) -> WatchStream:
         charge(call, STREAM_BYTES)
         return WatchStream(self, call)
 
@@ -95,7 +95,7 @@ class WatchStream:
         service.guard.add_stream(call)
         service.streams[self] = None
 
-    def watches(self) -> "list[OneWatch]":
+    def watches(self) -> list[OneWatch]:
         return list(self._watches.values())
 
     def on_message(self, request: WatchRequest) -> None:

@@ -72,7 +72,7 @@ class Delivery:
         self._late.clear()
         self._release()
 
-    def forget(self, watch: "OneWatch") -> None:
+    def forget(self, watch: OneWatch) -> None:
         """Remove a stopped watch from the catch-up queue."""
         if next(iter(self._late), None) is watch and not self._is_sending:
             self._release()
@@ -142,7 +142,7 @@ class Delivery:
         self._release()
         done()
 
-    def continue_later(self, watch: "OneWatch") -> None:
+    def continue_later(self, watch: OneWatch) -> None:
         """Queue a watch to catch up in later time slices."""
         if not self.is_open:
             return  # The stream is about to stop the watch.
@@ -170,7 +170,7 @@ class Delivery:
         if self._history is not None:
             self._history.release()
 
-    def _reserve(self, watch: "OneWatch") -> bool:
+    def _reserve(self, watch: OneWatch) -> bool:
         """Reserve memory if the watch's next revision is large. Return whether it can proceed."""
         if self._reservation is None:
             count = self.service.store.count_changes(watch.next_revision)

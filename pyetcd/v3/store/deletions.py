@@ -38,7 +38,7 @@ class Span:
         for key in keys:
             self.size += _OVERHEAD_BYTES + len(key)
 
-    def absorb(self, other: "Span") -> None:
+    def absorb(self, other: Span) -> None:
         """Also cover a span that starts no earlier, which must not be used afterwards."""
         self.last = max(self.last, other.last)
         self.written_at = max(self.written_at, other.written_at)

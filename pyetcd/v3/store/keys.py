@@ -44,7 +44,7 @@ class Keys:
         self.size = 0
 
     @staticmethod
-    def create_in_steps(newest: dict[bytes, Version]) -> "Steps[Keys]":
+    def create_in_steps(newest: dict[bytes, Version]) -> Steps[Keys]:
         """Build the indexes from the newest version of each key, taking ownership of the dict."""
         keys = Keys()
         keys._newest = newest

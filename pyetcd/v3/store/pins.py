@@ -22,9 +22,7 @@ from pyetcd.v3.store.version import Version
 class RangePin(Pin):
     """A pin that is limited to a range at `revision`, and its changes from `since` up to then."""
 
-    def __init__(
-        self, pins: "Pins", key: bytes, range_end: bytes, revision: int, since: int
-    ) -> None:
+    def __init__(self, pins: Pins, key: bytes, range_end: bytes, revision: int, since: int) -> None:
         super().__init__(pins.remove, min(since, revision))
         self.key = key
         self.range_end = range_end or key + b"\0"

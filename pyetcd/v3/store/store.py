@@ -516,7 +516,7 @@ class Store(ReadableStore):
         chunks: Iterator[bytes],
         trim: Callable[[Decoder], None] | None = None,
         deletions: Deletions | None = None,
-    ) -> "Steps[Store]":
+    ) -> Steps[Store]:
         """Decode the chunks of a capture in steps. Raises CorruptSnapshot if they are invalid.
 
         After each step, `trim` may compact what has been decoded. `deletions` is the summary that
@@ -530,7 +530,7 @@ class Store(ReadableStore):
         return (yield from Store.from_decoder(decoder))
 
     @staticmethod
-    def from_decoder(decoder: Decoder) -> "Steps[Store]":
+    def from_decoder(decoder: Decoder) -> Steps[Store]:
         store = yield from Store.create_in_steps(
             decoder.revision,
             decoder.compact_revision,
@@ -550,7 +550,7 @@ class Store(ReadableStore):
         leases: dict[int, Lease],
         newest: dict[bytes, Version],
         history: list[Version],
-    ) -> "Steps[Store]":
+    ) -> Steps[Store]:
         """Build a store from these parts. The caller sets `history_size` and `deleted_size`.
 
         `newest` maps each key to its newest version. Raises CorruptSnapshot if a version refers to
@@ -595,7 +595,7 @@ class Store(ReadableStore):
         # Interrupt all readers, because a stalled one would keep all of the old keys in memory.
         self.pins.interrupt_all()
 
-    def install(self, store: "Store") -> None:
+    def install(self, store: Store) -> None:
         """Replace the state with that of another store.
 
         Watchers are unregistered and told to catch up, because they may have missed changes.

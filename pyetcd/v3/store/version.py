@@ -33,7 +33,7 @@ class Version(KeyValue):
         version: int = 0,
         value: bytes = b"",
         lease: int = 0,
-        previous: "Version | None" = None,
+        previous: Version | None = None,
     ) -> None:
         KeyValue.__init__(self, key, create_revision, mod_revision, version, value, lease)
         # The version that this one replaced
@@ -90,7 +90,7 @@ class Version(KeyValue):
             count += 1
         return count
 
-    def at(self, revision: int) -> "Version | None":
+    def at(self, revision: int) -> Version | None:
         """Return the version that was current at a revision, or None if the key was absent."""
         version: Version | None = self
         while version is not None and version.mod_revision > revision:

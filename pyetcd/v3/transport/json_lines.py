@@ -161,7 +161,7 @@ class JsonLines:
             yield None
 
 
-def _line(message: Message) -> "chain[bytes]":
+def _line(message: Message) -> chain[bytes]:
     return chain([b'{"result":'], json_pieces(message), [b"}\n"])
 
 

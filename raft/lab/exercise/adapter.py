@@ -55,7 +55,7 @@ def _refuse(what: str) -> Callable[..., NoReturn]:
 
 def _number(name: str) -> Any:
 
-    def read(adapter: "Adapter") -> int:
+    def read(adapter: Adapter) -> int:
         value = adapter.get(name)
         if not isinstance(value, int):
             raise Mistake(f"{name} is {value!r}, not a number")
@@ -67,7 +67,7 @@ def _number(name: str) -> Any:
 class LogView:
     """A view of the reader's log, with the interface of `raft.consensus.log.Log`."""
 
-    def __init__(self, core: "Adapter") -> None:
+    def __init__(self, core: Adapter) -> None:
         self._core = core
 
     @property

@@ -45,13 +45,13 @@ class Mistake(Exception):
         self.is_unwritten = False
 
     @classmethod
-    def of_bug(cls, name: str, text: str) -> "Mistake":
+    def of_bug(cls, name: str, text: str) -> Mistake:
         """Return a `Mistake` for the rule that the mutant `name` breaks."""
         assert name in SECTIONS, f"no section explains {name}"
         return cls(text, rule=f"{MUTANTS[name].rule}.", bug=name)
 
     @classmethod
-    def of_exception(cls, error: Exception) -> "Mistake":
+    def of_exception(cls, error: Exception) -> Mistake:
         place = traceback.extract_tb(error.__traceback__)[-1]
         text = f"{type(error).__name__}: {error}".rstrip(": ")
         where = f"{place.name}, {Path(place.filename).name}:{place.lineno}"

@@ -50,7 +50,7 @@ class StateDigests(NamedTuple):
     # False if the state was not captured, so that only `exact` has a meaning.
     is_captured: bool = True
 
-    def differs(self, other: "StateDigests") -> bool:
+    def differs(self, other: StateDigests) -> bool:
         """Return whether the states seem to differ in more than the order of their items."""
         if self.are_exact(other):
             return self.exact != other.exact
@@ -58,7 +58,7 @@ class StateDigests(NamedTuple):
             self.flat_sum != other.flat_sum or len({self.content, other.content} - {None}) > 1
         )
 
-    def clearly_differs(self, other: "StateDigests") -> bool:
+    def clearly_differs(self, other: StateDigests) -> bool:
         """Return whether the difference is certain enough to stop a server.
 
         `content` does not count, because numbering or grouping an unsorted set also changes it.
@@ -69,11 +69,11 @@ class StateDigests(NamedTuple):
             self.flat_sum != other.flat_sum and self.byte_sum != other.byte_sum
         )
 
-    def are_exact(self, other: "StateDigests") -> bool:
+    def are_exact(self, other: StateDigests) -> bool:
         """Return whether both states have the program's own digest, which overrides the others."""
         return None not in (self.exact, other.exact) and self.is_built_in == other.is_built_in
 
-    def are_comparable(self, other: "StateDigests") -> bool:
+    def are_comparable(self, other: StateDigests) -> bool:
         """Return whether both states have a digest of the same kind."""
         return self.are_exact(other) or (self.is_captured and other.is_captured)
 

@@ -41,7 +41,7 @@ class Followers:
                 await follow()
             await self._machine.rest(0.3)
 
-    async def _watch(self, poller: "_Poller") -> None:
+    async def _watch(self, poller: _Poller) -> None:
         # The revision of the last event, or the one before the watch's first
         seen = self._record.revision
         watch = self._client.watch_prefix(
@@ -72,7 +72,7 @@ class Followers:
         if event.kv.mod_revision != expected or self._settings(expected).get(event.kv.key) != value:
             raise Unsafe(f"a watch expects revision {expected}, but receives {event}")
 
-    async def _observe(self, poller: "_Poller") -> None:
+    async def _observe(self, poller: _Poller) -> None:
         name = self._machine.random.choice(NAMES)
         leader: KeyValue | None = None
 

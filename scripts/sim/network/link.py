@@ -41,7 +41,7 @@ class Process(Protocol):
 
 
 class _Pipe:
-    def __init__(self, link: "Link", on_arrival: Callable[[], None]) -> None:
+    def __init__(self, link: Link, on_arrival: Callable[[], None]) -> None:
         # Data that has been written, but that the kernel has not accepted yet.
         self.unsent = bytearray()
         self.arrived: deque[bytes] = deque()

@@ -23,7 +23,7 @@ class Rights:
     roles: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = field(default_factory=dict)
 
     @staticmethod
-    def of(auth: V2Auth) -> "Rights":
+    def of(auth: V2Auth) -> Rights:
         users = {
             name: (user.password_hash, tuple(user.roles or ())) for name, user in auth.users.items()
         }

@@ -22,7 +22,7 @@ class Access(NamedTuple):
     write: bool = True
 
     @staticmethod
-    def of(auth: V3Auth) -> "Access":
+    def of(auth: V3Auth) -> Access:
         if not auth.enabled:
             return Access()
         roles = auth.users[USER].roles if USER in auth.users else ()

@@ -50,7 +50,7 @@ class Copy:
     def text(self, path: Path) -> str:
         return self.read(path, b"").decode()
 
-    def pull(self, other: "Copy") -> None:
+    def pull(self, other: Copy) -> None:
         self.write(self._path, self.read(self._path, b"") + other.read(self._path, b""))
         self.facts |= other.facts
 

@@ -7,7 +7,7 @@ from pyetcd.http.router import Route, Router, clean_path
 from tests.support.http import Response, Wire, answer_with, never, request
 
 
-def named(name: bytes) -> "Route":
+def named(name: bytes) -> Route:
     """Return a route whose answer is its pattern."""
     return Route(name, {b"GET": lambda got: got.respond(200, b"", name)}, b"GET,PUT")
 

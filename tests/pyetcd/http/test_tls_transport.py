@@ -76,7 +76,7 @@ class Client:
                 return self.tls.do_handshake()
             self.server.data_received(self._outgoing.read())
 
-    async def connect(self) -> "Client":
+    async def connect(self) -> Client:
         self.shake_hands()
         self.server.data_received(self._outgoing.read())
         await self.server.handshake()

@@ -36,7 +36,7 @@ class World:
         )
         self.elect(1, transferred_by)
 
-    def status(self) -> "World":
+    def status(self) -> World:
         return self
 
     def introduction(self, peer_id: int) -> str:

@@ -148,7 +148,7 @@ class World:
         self.saves.pop(0)()
         self._moment = check(self._moment, self.core)
 
-    def lead(self) -> "World":
+    def lead(self) -> World:
         """Become the leader and apply the first entry of the term. Clears the notes."""
         core = self.core
         others = [voter for voter in core.configuration.voters if voter != 1]
@@ -170,7 +170,7 @@ class World:
         self.forget()
         return self
 
-    def follow(self, leader: int = 2) -> "World":
+    def follow(self, leader: int = 2) -> World:
         """Become a follower. Clears the notes."""
         self.receive(leader, Heartbeat(0, 0))
         assert self.core.leader == leader

@@ -198,7 +198,7 @@ class World:
 
     # ---- called by tests
 
-    async def start(self) -> "World":
+    async def start(self) -> World:
         """Start the node. If it is the only server, wait until it leads."""
         self.node.start()
         if self.node.core.configuration.voters == (self.id,):

@@ -86,7 +86,7 @@ class _File:
     # The data and offset of each unflushed write. An allocation is a write of zeros.
     volatile: list[tuple[bytes, int]] = field(default_factory=list)
 
-    def content(self, keep: "Keep") -> bytes:
+    def content(self, keep: Keep) -> bytes:
         content = bytearray(self.durable)
         for data, offset in self.volatile:
             if keep.all:
@@ -108,11 +108,11 @@ def _put(content: bytearray, data: bytes, offset: int) -> None:
 
 @dataclass
 class _Directory:
-    durable: dict[str, "_File | _Directory"] = field(default_factory=dict)
+    durable: dict[str, _File | _Directory] = field(default_factory=dict)
     # Each change is a list of names with their new files, or None. A rename changes two names.
-    volatile: list[list[tuple[str, "_File | _Directory | None"]]] = field(default_factory=list)
+    volatile: list[list[tuple[str, _File | _Directory | None]]] = field(default_factory=list)
 
-    def names(self, keep: "Keep") -> dict[str, "_File | _Directory"]:
+    def names(self, keep: Keep) -> dict[str, _File | _Directory]:
         names = dict(self.durable)
         for change in self.volatile[: keep.names(len(self.volatile))]:
             for name, what in change:
@@ -188,7 +188,7 @@ class Disk:
             case _:
                 assert operation[0] == "note", operation
 
-    def _find(self, path: Path) -> "_File | _Directory":
+    def _find(self, path: Path) -> _File | _Directory:
         found: _File | _Directory = self._top
         for name in path.relative_to(self._root).parts:
             assert isinstance(found, _Directory)
@@ -213,7 +213,7 @@ class Disk:
                 self._lay_out(what, into / name, keep)
 
 
-def cuts(operations: list[tuple[object, ...]], root: Path) -> "Iterator[tuple[int, Disk]]":
+def cuts(operations: list[tuple[object, ...]], root: Path) -> Iterator[tuple[int, Disk]]:
     """Yield the last confirmed step and the disk, at first and after each operation."""
     disk = Disk(root)
     confirmed = 0

@@ -98,7 +98,7 @@ async def read_hello(reader: asyncio.StreamReader) -> None:
 
 @asynccontextmanager
 async def connection(
-    member: "Member", sent: bytes, host: str = "127.0.0.1"
+    member: Member, sent: bytes, host: str = "127.0.0.1"
 ) -> AsyncIterator[Streams]:
     """Connect to the peer port from `host` and send these bytes."""
     if network := shared_network():
@@ -179,7 +179,7 @@ class Disk:
         finally:
             self.closed_readers += 1
 
-    def receive_snapshot(self, _: SnapshotMeta) -> "Disk":
+    def receive_snapshot(self, _: SnapshotMeta) -> Disk:
         if self.open_error is not None:
             raise self.open_error
         self.received = []
@@ -276,11 +276,11 @@ class Member:
         self.transport = self._make(self.port)
         self.addresses = await self.transport.start([("127.0.0.1", self.port)])
 
-    def add(self, *others: "Member") -> None:
+    def add(self, *others: Member) -> None:
         for other in others:
             self.transport.add_peer(other.member_id, [other.url])
 
-    async def reach(self, *others: "Member") -> None:
+    async def reach(self, *others: Member) -> None:
         """Wait until there is a stream to all of these."""
         for other in others:
             await until(lambda id_=other.member_id: self.transport.active_since(id_) is not None)

@@ -38,7 +38,7 @@ class Contents(NamedTuple):
     # None without a fork, or if the backups no longer hold the state at the fork
     after_fork: Writes | None = None
 
-    def is_ancestor_of(self, current: "Contents") -> bool:
+    def is_ancestor_of(self, current: Contents) -> bool:
         # A cluster inherits its ancestors' clock offsets, which no other cluster shares. They prove
         # descent even if a branch in between has been deleted, or never saved a backup.
         return self.fork is not None or current.times.offset_of(self.revision) == self.times.offset

@@ -21,7 +21,7 @@ class Version(NamedTuple):
     revision: int
     keys: int
 
-    def includes(self, stored: "Version") -> bool:
+    def includes(self, stored: Version) -> bool:
         """Return whether these are the stored keys, given the last revision that put one of them.
 
         Only deletions can have happened since that revision, and they would change the count.
@@ -63,7 +63,7 @@ class Report(NamedTuple):
         return json.dumps(content).encode()
 
     @classmethod
-    def decode(cls, value: bytes | str) -> "Report | None":
+    def decode(cls, value: bytes | str) -> Report | None:
         """Return the report in a key's value, or None if the value is something else."""
         try:
             content = json.loads(value)

@@ -15,7 +15,7 @@ class Snapshot:
     loaded_at: float
     received_at: float
 
-    def supersedes(self, saved: "Snapshot") -> bool:
+    def supersedes(self, saved: Snapshot) -> bool:
         """Return whether this is newer than a snapshot that another process may have taken.
 
         Revisions alone cannot tell, because a restore takes them back, and neither can times,

@@ -57,7 +57,7 @@ class Branch:
     began: float
     ended: float = 0
     # The earlier branches that it must stay above
-    exceeds: list["Branch"] = field(default_factory=list)
+    exceeds: list[Branch] = field(default_factory=list)
     # The inherited keys, followed by those in `writes`
     keys: list[str] = field(default_factory=list)
     writes: list[Write] = field(default_factory=list)

@@ -26,7 +26,7 @@ class Location:
         """Return the keys that any backup of `branch` in this location must contain."""
         return branch.keys[: self.complete.get(branch, len(branch.keys) - len(branch.writes))]
 
-    def copy(self, path: Path) -> "Location":
+    def copy(self, path: Path) -> Location:
         return Location(shutil.copytree(self.path, path), dict(self.files), dict(self.complete))
 
 

@@ -87,7 +87,7 @@ class BackedUpSite:
         # the revision floor, so tests that need it step to IN_2026 and use `self.ctl`.
         self.step_clocks(-7e8)
 
-    async def __aenter__(self) -> "BackedUpSite":
+    async def __aenter__(self) -> BackedUpSite:
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -40,7 +40,7 @@ class Storage:
     def __str__(self) -> str:
         return self._name
 
-    def copy(self, name: str, without: Container[str] = ()) -> "Storage":
+    def copy(self, name: str, without: Container[str] = ()) -> Storage:
         copy = Storage(name)
         copy.content = {file: data for file, data in self.content.items() if file not in without}
         return copy
@@ -72,7 +72,7 @@ class Storage:
             path.write_bytes(self.content[name])
             yield path
 
-    def upload(self, name: str, size: int, reserve: int) -> "_Upload":
+    def upload(self, name: str, size: int, reserve: int) -> _Upload:
         if name.endswith(".db") and len(self.files()) >= self.room_for_backups:
             raise BackupError("the disk is full")
         self.uploads += 1

@@ -60,7 +60,7 @@ class Server:
             monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=now))
 
     @property
-    def open_peers(self) -> list["Peer"]:
+    def open_peers(self) -> list[Peer]:
         return [peer for peer in self.peers if not peer.is_closed]
 
     @asynccontextmanager

@@ -33,7 +33,7 @@ class Awaited:
         method = getattr(self._target, name)
         return lambda *args, **options: self._convert(method(*args, **options))
 
-    def __iter__(self) -> "Awaited":
+    def __iter__(self) -> Awaited:
         return self
 
     def __next__(self) -> Any:

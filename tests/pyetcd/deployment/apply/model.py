@@ -99,7 +99,7 @@ class Process:
     def is_started(self) -> bool:
         return self.age >= START_SECONDS and not self.has(HANGING)
 
-    def accepts(self, other: "Process") -> bool:
+    def accepts(self, other: Process) -> bool:
         return self.admits(other.loaded[ETC + "peer.pem"], "PEER")
 
     def admits(self, certificate: bytes, port: str = "CLIENT") -> bool:

@@ -50,7 +50,7 @@ class ScriptedCluster:
             )
             yield View(tuple(probes))
 
-    def change(self, view: View, call: Callable[["ScriptedCluster"], object]) -> None:
+    def change(self, view: View, call: Callable[[ScriptedCluster], object]) -> None:
         assert view.is_serving
         if self._phase in ("working", "response lost"):
             call(self)

@@ -62,23 +62,23 @@ class Situation:
             digests = dict.fromkeys(paths, digest(b""))
             self.installed[machine] = Installed(files, digests, "1.5", True, RUNNING)
 
-    def change(self, word: str, **fields: object) -> "Situation":
+    def change(self, word: str, **fields: object) -> Situation:
         (machine,) = machines(word)
         self.installed[machine] = self.installed[machine]._replace(**fields)
         return self
 
-    def stop(self, words: str) -> "Situation":
+    def stop(self, words: str) -> Situation:
         self.down += words
         for word in words.split():
             self.change(word, service=Service())
         return self
 
-    def block(self, names: str) -> "Situation":
+    def block(self, names: str) -> Situation:
         """Keep members running, but let them not respond."""
         self.down += names
         return self
 
-    def register(self, word: str) -> "Situation":
+    def register(self, word: str) -> Situation:
         """Let the cluster know a member under another address than the one that it has."""
         (machine,) = machines(word)
         self.members = [
@@ -89,12 +89,12 @@ class Situation:
         ]
         return self
 
-    def hide(self, words: str) -> "Situation":
+    def hide(self, words: str) -> Situation:
         for machine in machines(words):
             del self.installed[machine]
         return self
 
-    def set(self, changes: settings.Variables = SETTING) -> "Situation":
+    def set(self, changes: settings.Variables = SETTING) -> Situation:
         self.settings |= changes
         return self
 

@@ -177,16 +177,16 @@ class AuthWorld:
         result = self.world.run(command)
         assert not isinstance(result, Exception), result
 
-    def with_user(self, name: str, *roles: str) -> "AuthWorld":
+    def with_user(self, name: str, *roles: str) -> AuthWorld:
         """Add a user whose password is `pw-NAME`."""
         self.other(CreateUser(name, hash_of(f"pw-{name}".encode()), roles, False))
         return self
 
-    def with_role(self, name: str, read: tuple[str, ...], write: tuple[str, ...]) -> "AuthWorld":
+    def with_role(self, name: str, read: tuple[str, ...], write: tuple[str, ...]) -> AuthWorld:
         self.other(CreateRole(name, (read, write), None, None))
         return self
 
-    def enabled(self, *, guests: bool = False) -> "AuthWorld":
+    def enabled(self, *, guests: bool = False) -> AuthWorld:
         """Add root and enable authentication. `guests` have all permissions or none."""
         self.with_user("root")
         if not guests:

@@ -61,7 +61,7 @@ class Service:
         if request.key:
             call.answer(Parts("kvs", lambda: [None, RangeResponse(count=3), *parts]))
 
-    def watch(self, call: Call) -> "Service":
+    def watch(self, call: Call) -> Service:
         self.call = call
         return self
 

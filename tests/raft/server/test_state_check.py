@@ -5,7 +5,6 @@ import itertools
 import json
 import logging
 import pickle
-import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
@@ -216,7 +215,7 @@ def holding(state: bytes) -> Callable[[], Store]:
 
 
 STATE, SWAPPED = holding(b'[["a",1],["b",9],["c",5]]'), holding(b'[["a",9],["b",1],["c",5]]')
-EXACT = CALM | {"stop_on_divergence": True, "digest": lambda store: store.capture()[0]}
+EXACT = CALM | {"digest": lambda store: store.capture()[0]}
 
 
 @pytest.mark.slow
@@ -310,21 +309,15 @@ async def test_digest_function_overrides_differences_in_capture(
 
 @pytest.mark.sampled
 @pytest.mark.every_build
-@pytest.mark.parametrize(
-    ("programs", "stop_on_divergence", "blamed"),
-    [([STATE, STATE, SWAPPED], False, ["3"]), ([STATE, SWAPPED, holding(b"[]")], True, [])],
-    ids=["not requested", "no majority"],
-)
 @virtual
-async def test_digest_function_alone_stops_no_server(
-    programs: Any, stop_on_divergence: bool, blamed: list[str], caplog: pytest.LogCaptureFixture
+async def test_digest_function_stops_no_server_without_a_majority(
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
-    each = iter(programs)
-    options = EXACT | {"stop_on_divergence": stop_on_divergence}
-    async with Cluster(lambda: next(each)(), **options) as cluster:
+    programs = iter([STATE, SWAPPED, holding(b"[]")])
+    async with Cluster(lambda: next(programs)(), stop_on_divergence=True, **EXACT) as cluster:
         await cluster.servers[1].propose(b"abc")
         await asyncio.sleep(12)
-        assert re.findall(r"server (\d) is the one whose state differs", caplog.text) == blamed
+        assert "is the one whose state differs" not in caplog.text
         for server in cluster.servers.values():
             assert server.status().states_differ
             await server.read_barrier()

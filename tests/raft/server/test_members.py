@@ -5,6 +5,7 @@ import logging
 from contextlib import nullcontext
 from itertools import product
 from pathlib import Path
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -136,22 +137,29 @@ async def test_call_on_a_server_outside_the_cluster_says_that_it_must_be_added()
             await cluster.servers[4].propose(b"1")
 
 
+@pytest.mark.parametrize("log", ["complete", "compacted", "restored"])
 @virtual
-async def test_mismatched_initial_members_are_reported() -> None:
-    async with Cluster(Counter, servers=1) as cluster:
-        await cluster.servers[1].propose(b"1")
-        computer = cluster._find_computer(2)
-        founders = {1: cluster.url(1), 2: cluster.url(2)}
-        async with Server(
-            2,
-            Counter(),
-            computer.directory,
-            founders[2],
-            founders=founders,
-            environment=computer.start_process(),
-        ) as other:
-            with pytest.raises(ProposalDropped, match="All servers of a new cluster need the same"):
-                await other.propose(b"1")
+async def test_longer_list_of_founders_starts_no_second_cluster(log: str, tmp_path: Path) -> None:
+    options: dict[str, Any] = {"snapshot_entries": 5} if log == "compacted" else {}
+    if log == "restored":
+        async with Cluster(Counter, servers=1) as original:
+            await original.servers[1].save_snapshot(tmp_path / "backup")
+        options = {"backup": tmp_path / "backup"}
+    async with Cluster(Counter, servers=1, **options) as cluster:
+        for _ in range(10):
+            await cluster.servers[1].propose(b"1")
+        await asyncio.sleep(1)
+        await cluster.stop(1)
+        founders = {number: cluster.url(number) for number in (1, 2, 3)}
+        old, *added = [await cluster.start(number, founders=founders) for number in founders]
+        for server in added:
+            with pytest.raises(RaftError, match=r"keep the older directory.*call `add_server`"):
+                await asyncio.wait_for(server.wait_closed(), 10)
+        for number in (2, 3):
+            await cluster.stop(number)
+        new = await cluster.start(4, founders=None, backup=None)
+        await old.add_server(4, cluster.url(4))
+        assert await new.propose(b"1") == 11
 
 
 @virtual

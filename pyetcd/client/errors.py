@@ -183,13 +183,18 @@ class Unavailable(ClientError):
         return with_hint("; ".join(self.lines), self.hint)
 
     @property
+    def suggests_no_quorum(self) -> bool:
+        """Whether a member seems to be running without a quorum."""
+        return any(map(_suggests_no_quorum, self.attempts))
+
+    @property
     def lines(self) -> list[str]:
         """The lines of the message: etcd's usual summary, each endpoint's error, and any advice."""
         lines = ["client: etcd cluster is unavailable or misconfigured"]
         lines += (
             f"error #{number}: {attempt.reason}" for number, attempt in enumerate(self.attempts)
         )
-        if any(map(_suggests_no_quorum, self.attempts)):
+        if self.suggests_no_quorum:
             lines.append(NO_QUORUM)
         if self.maybe_done:
             lines.append("the write may have been applied")

@@ -17,6 +17,7 @@ from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.services.coroutines import until
+from pyetcd.v3.services.leader_check import needs_leader
 from pyetcd.v3.services.slow_readers import abort_under_pressure
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import FrozenStore
@@ -31,14 +32,17 @@ _ENCODER_BYTES: Final = 1 << 20
 
 class SnapshotService(WaitingService):
     async def snapshot(self, request: SnapshotRequest, call: Call) -> None:
-        """Send a snapshot with every write that was acknowledged before the request."""
+        """Send a snapshot with every write that was acknowledged before the request.
+
+        Without a quorum, send this member's own state, unless the call requires a leader.
+        """
         charge(call, _ENCODER_BYTES)
         # Mark the call as cancellable before the first wait, so that the client's deadline applies.
         call.on_cancel(lambda: None)
         if (
             refused := await until(lambda done: self.server.read_index(done, call, request))
         ) is not None:
-            if not may_use_known_users(self.server):
+            if needs_leader(call) or not may_use_known_users(self.server):
                 self.guard.check(request, call)
                 raise unavailable(refused)
             # Continue anyway, as etcd does, because this may be the last surviving member.

@@ -63,6 +63,19 @@ def test_snapshot_without_quorum_has_the_members_local_state() -> None:
     assert finished(cluster, call).range(RangeRequest(b"a")).count == 1
 
 
+@pytest.mark.slow
+def test_snapshot_that_requires_a_leader_is_never_the_local_state() -> None:
+    """The member still takes itself for the leader when the call arrives."""
+    cluster = SimulatedCluster(3)
+    client = Client(cluster, cluster.leader)
+    cluster.isolate(client.member)
+    call = client.begin("Maintenance.Snapshot", SnapshotRequest(), hasleader="true")
+    while call.ended is None:
+        cluster.run(0.1)
+    assert call.ended != "OK"
+    assert not call.messages
+
+
 def test_completed_snapshot_releases_its_pins() -> None:
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)

@@ -1,11 +1,10 @@
 """The files through which `pyetcd apply` tells its members whether they may start empty.
 
-They are files rather than settings, because they need no restart, and earlier releases ignore them.
-Each line names a cluster, so other members on the same machine are unaffected.
+They are files rather than settings, because they need no restart. Each line names a cluster, so
+other members on the same machine are unaffected.
 """
 
 import hashlib
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +20,8 @@ def cluster_line(token: str) -> str:
 
 
 def lists_cluster(path: str, token: str) -> bool:
-    with suppress(OSError):
+    """Return whether a file exists and names the cluster. Raises OSError."""
+    try:
         return cluster_line(token).encode() in Path(path).read_bytes().split()
-    return False
+    except FileNotFoundError, NotADirectoryError:
+        return False

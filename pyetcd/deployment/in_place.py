@@ -72,15 +72,17 @@ def prepare(word: str, flags: list[str], environ: MutableMapping[str, str]) -> C
 
 
 def is_running(folder: Path) -> bool:
-    """Return whether `pyetcd start` is running the member with its data in this folder."""
-    for member_dir in probe.visible(folder, f"{_PLACES[HOME]}/*/member"):
+    """Return whether `pyetcd start` is running the member in this folder. Raises OSError."""
+    for data_dir in probe.matching(folder / _PLACES[HOME], "*"):
         try:
-            with lock_storage(StorageConfig(member_dir.parent), any_format=True):
-                pass
+            # On a volume, only root may look into lost+found.
+            if data_dir.name != "lost+found" and probe.exists(data_dir / "member"):
+                with lock_storage(StorageConfig(data_dir), any_format=True):
+                    pass
         except DirectoryInUse:
             return True
-        except OSError:
-            pass  # For example, its log is elsewhere. The data directory is locked first.
+        except FileNotFoundError:
+            pass  # Its log is elsewhere. The data directory is locked first.
     return False
 
 

@@ -45,7 +45,7 @@ def configure_git(draft: Draft, admin: Path) -> None:
 
 def protect_secrets(draft: Draft, admin: Path) -> None:
     """Make the secrets private again after a copy or a checkout has lost their modes."""
-    paths = [path for pattern in _SECRETS for path in probe.visible(admin, pattern)]
+    paths = [path for pattern in _SECRETS for path in sorted(probe.matching(admin, pattern))]
     exposed = [] if sys.platform == "win32" else [*filter(_is_exposed, paths)]
     if not exposed:
         return

@@ -27,7 +27,11 @@ def require_no_data_elsewhere(data_dir: Path) -> None:
     """Raise BootstrapError if a takeover was probably meant for another directory."""
     places = [data_dir, *(ROOT / name for name in _VOLUMES)]
     # The default data directory is NAME.etcd in the working directory.
-    places += [*probe.visible(Path(), "*.etcd"), *probe.visible(ROOT, "*.etcd")]
+    for parent in Path(), ROOT:
+        try:
+            places += sorted(probe.matching(parent, "*.etcd"))
+        except OSError:
+            places.append(parent)  # It is reported as a directory that cannot be read.
     if _is_in_image():
         places += [ROOT / name for name in _OTHER_VOLUMES]
     if data_dir.name == "member":
@@ -50,18 +54,21 @@ def check_unused_volumes(data_dir: Path) -> str:
 
 
 def keep_former_working_directory(data_dir: Path) -> None:
-    """Find a volume whose relative path was meant for the image of 1.7, which worked in /."""
-    if data_dir.is_absolute() or not _is_in_image() or os.path.exists(data_dir / "member"):
+    """Find a volume whose relative path was meant for an image that worked in /.
+
+    Raises OSError.
+    """
+    if data_dir.is_absolute() or not _is_in_image() or probe.exists(data_dir / "member"):
         return
     parts = [ROOT / path for path in (data_dir, *data_dir.parents)[:-1]]
-    if os.path.exists(ROOT / data_dir / "member") or any(map(is_mount_point, parts)):
+    if probe.exists(ROOT / data_dir / "member") or any(map(is_mount_point, parts)):
         os.chdir(ROOT)
 
 
 def _is_in_image() -> bool:
     try:
         return Path.cwd() == ROOT / _ETCD_HOME and probe.is_dir(ROOT / IMAGE_DATA_DIR)
-    except OSError:
+    except FileNotFoundError:  # The working directory has been deleted.
         return False
 
 

@@ -175,3 +175,22 @@ def test_takeover_searches_three_visible_levels_below_its_own_directory(root):
     data = with_data(own / "a/b/c")
     with pytest.raises(BootstrapError, match=f"set ETCD_DATA_DIR={data} "):
         volumes.require_no_data_elsewhere(own)
+
+
+def test_takeover_assumes_data_in_a_working_directory_that_cannot_be_listed(root, monkeypatch):
+    def failing(original):
+        def call(path):
+            if Path(path).absolute() == root / "home":
+                raise OSError(errno.EIO, "imitated")
+            return original(path)
+
+        return call
+
+    (root / "home").mkdir()
+    monkeypatch.chdir(root / "home")
+    with monkeypatch.context() as patch:
+        for name in ("listdir", "scandir"):
+            patch.setattr(os, name, failing(getattr(os, name)))
+        with pytest.raises(BootstrapError, match="home, which this user cannot read"):
+            volumes.require_no_data_elsewhere(root / "chosen")
+    volumes.require_no_data_elsewhere(root / "chosen")

@@ -5,6 +5,7 @@ import errno
 import os
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,8 +14,10 @@ from pyetcd.backup.backup import digest_of
 from pyetcd.backup.etcd import log as etcd_log
 from pyetcd.backup.etcd.files import read_data_dir
 from pyetcd.base.system import probe
-from pyetcd.config import parse
+from pyetcd.config import parse, served
 from pyetcd.deployment.draft import Draft
+from pyetcd.deployment.in_place import is_running
+from pyetcd.deployment.sharing import protect_secrets
 from pyetcd.member.bootstrap.set_aside import has_snapshots, set_aside
 from pyetcd.member.bootstrap.succession import check_conflict
 from pyetcd.member.bootstrap.yielding import check_yield
@@ -80,6 +83,8 @@ def test_file_has_no_entries(tmp_path):
         lambda directory: has_snapshots(raft.StorageConfig(directory)),
         lambda directory: needs_conversion(raft.StorageConfig(directory)),
         lambda directory: Draft(directory).files_in(directory),
+        lambda directory: protect_secrets(Draft(directory), directory),
+        is_running,
     ],
 )
 def test_directory_that_cannot_be_listed_is_not_taken_for_empty(tmp_path, monkeypatch, ask):
@@ -135,15 +140,33 @@ def fail_at(patch: pytest.MonkeyPatch, name: str, *functions: str) -> None:
     """Make these functions of `os` fail for each path that ends with `name`."""
 
     def failing(function):
-        def call(path, **options):
+        def call(path, *arguments, **options):
             if not isinstance(path, int) and Path(path).name == name:
                 raise OSError(errno.EIO, "imitated")
-            return function(path, **options)
+            return function(path, *arguments, **options)
 
         return call
 
     for function in functions:
         patch.setattr(os, function, failing(getattr(os, function)))
+
+
+@pytest.mark.parametrize("failure", [("member", "stat"), ("LOCK", "open")])
+def test_member_that_cannot_be_examined_is_not_taken_for_stopped(tmp_path, monkeypatch, failure):
+    (tmp_path / "data/a.etcd/member").mkdir(parents=True)
+    with monkeypatch.context() as patch:
+        fail_at(patch, *failure)
+        with pytest.raises(OSError, match="imitated"):
+            is_running(tmp_path)
+    assert not is_running(tmp_path)
+
+
+def test_unreadable_record_does_not_mean_that_a_cluster_has_never_served(tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", Mock(side_effect=OSError(errno.EIO, "imitated")))
+        with pytest.raises(OSError, match="imitated"):
+            served.lists_cluster(f"{tmp_path}/served", "token")
+    assert not served.lists_cluster(f"{tmp_path}/served", "token")
 
 
 @pytest.mark.parametrize("failure", [("db", "stat"), ("snap", "scandir", "listdir")])

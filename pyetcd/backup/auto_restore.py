@@ -4,6 +4,8 @@ import asyncio
 import gc
 from collections.abc import Callable
 from functools import partial
+from itertools import takewhile
+from pathlib import Path
 from threading import Event
 from typing import Final
 
@@ -16,6 +18,7 @@ from pyetcd.backup.creating import Target
 from pyetcd.backup.errors import BackupError
 from pyetcd.backup.evidence import Comparison, NewestBackup, Survivor
 from pyetcd.backup.newest import find_newest, restore_newest
+from pyetcd.base.system import probe
 from pyetcd.base.system.memory import release_free_memory
 from pyetcd.base.system.side_thread import SideThread, run_to_end
 from pyetcd.config import Config
@@ -42,11 +45,22 @@ class AutoRestore:
             self._catalog = self._catalog or Catalog(open_location(self._location, backoff=False))
             return await SideThread("restore").run(partial(find_newest, self._catalog))
         except FileNotFoundError as error:
-            if "if-backups-exist" in self._config.explicit:
-                raise BootstrapError(f"{self._location} does not exist") from error
-            return NewestBackup()  # The first scheduled backup reports the missing directory.
+            if self._is_yet_to_be_created():
+                return NewestBackup()  # The first scheduled backup reports the missing directory.
+            raise BootstrapError(f"{error.filename or self._location} does not exist") from error
         except (BackupError, OSError) as error:
             raise BootstrapError(str(error)) from error
+
+    def _is_yet_to_be_created(self) -> bool:
+        """Return whether the backup directory is missing, and nothing suggests that it exists.
+
+        Setting `--if-backups-exist` says that it does, and so does a link to a missing volume.
+        """
+        location = self._location
+        if not isinstance(location, Path) or "if-backups-exist" in self._config.explicit:
+            return False
+        missing = [*takewhile(lambda path: not probe.exists(path), (location, *location.parents))]
+        return bool(missing) and not probe.is_symlink(missing[-1])
 
     async def compare(self, survivor: Survivor) -> Comparison:
         return await self._consult(lambda branches: compare_with_log(branches, survivor))

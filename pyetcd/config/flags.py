@@ -204,7 +204,7 @@ initial-cluster-token TEXT etcd-cluster
 if-backups-exist wait|restore|ignore wait
     what to do if all members are empty but --backup-dir has backups: "wait" for an operator,
     "restore" the newest (requires --initial-cluster-state=auto), or "ignore" them and start empty;
-    without auto, members wait only if this flag is set
+    a missing --backup-dir counts as empty, unless this flag is set
 advertise-client-urls URLS {DEFAULT_CLIENT_URLS}
     URLs at which clients reach this member
 discovery TEXT

@@ -6,7 +6,7 @@ Both work on files while no member runs, so the start is the first chance to rec
 import raft
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import APPLIED, AuditLog, Sender, Target
-from pyetcd.member.bootstrap.plan import ForcedStart
+from pyetcd.member.bootstrap.force_new_cluster import ForcedStart
 from pyetcd.server.branches.ancestry import Ancestry
 
 

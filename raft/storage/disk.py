@@ -92,6 +92,11 @@ class StorageConfig:
         return self.directory / "member" / "snap"
 
     @property
+    def lock_path(self) -> Path:
+        """The file that locks the directory. It stays when the server stops."""
+        return self.directory / LOCK
+
+    @property
     def samples_path(self) -> Path:
         """The file with the samples of the compacted entries."""
         return self.directory / "member" / "samples"

@@ -141,7 +141,7 @@ def test_survivor_forces_a_new_cluster(reader: Reader) -> None:
 
 def test_members_wait_for_a_restore_after_losing_their_disks(reader: Reader) -> None:
     settings, start = CLUSTER.split("\nStart each member")
-    backups = "printf 'ETCD_BACKUP_DIR=backup\\nETCD_IF_BACKUPS_EXIST=wait\\n' | tee -a node?.env"
+    backups = "printf 'ETCD_BACKUP_DIR=backup\\n' | tee -a node?.env"
     reader.read(settings + shell(f"mkdir backup; {backups}") + start, alone=True)
     reader.read(
         # The write after the full backup gives the branch a change file, as in the sample output.

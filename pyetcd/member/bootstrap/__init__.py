@@ -1,9 +1,11 @@
 """Decides how a member starts (restart, new cluster or join) and under which identity.
 
-The entry point is `open_log`. It leaves the decision to `plan`, which writes nothing, so a start
-with invalid flags has no side effects.
+The entry point is `open_log`. `facts.py` reads the member's directories, `decision.py` maps those
+facts and the flags to the next step, and `open_log.py` takes it. The other modules carry out the
+steps, or watch over a member that has started:
 
-- `new_cluster.py` and `joining.py` check the flags of a first start against the running members.
+- `first_identity.py` finds the identity of a member without a log. `new_cluster.py` and
+  `joining.py` check the flags of such a start against the running members.
 - `first_start.py` keeps a new member from voting until a peer confirms that it has never run.
 - `auto.py` starts a member that may have lost its data. `founding.py` decides whether it may
   bootstrap a new cluster, and `set_aside.py` moves unusable files out of the way.
@@ -13,7 +15,8 @@ with invalid flags has no side effects.
 - `succession.py` detects that another member or cluster has superseded a running member.
 - `discovery.py`, `discovery_v3.py` and `srv.py` discover members that are not listed in the flags.
 - `force_new_cluster.py` removes all other members from a log and starts a new branch.
-- `force_claim.py` is what such a member tells others that start with the same flag.
+- `force_claim.py` is what such a member tells others that start with the same flag, and
+  `yielding.py` remembers that it has given way to one of them.
 - `branch_start.py` raises the revisions of a restored cluster at its first start, and
   `restored_peers.py` explains why members that were restored differently cannot form one.
 
@@ -21,10 +24,10 @@ This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.
 """
 
 from pyetcd.backup.evidence import Comparison, NewestBackup, Survivor
+from pyetcd.member.bootstrap.first_identity import find_peer_urls
 from pyetcd.member.bootstrap.founding import Backups, Hooks
 from pyetcd.member.bootstrap.missing_disk import DataAppeared, DiskGuard
-from pyetcd.member.bootstrap.open_log import first_entries, open_log
-from pyetcd.member.bootstrap.plan import Plan, Start, find_peer_urls, plan
+from pyetcd.member.bootstrap.open_log import Outcome, Start, first_entries, open_log
 from pyetcd.member.bootstrap.remote import Network, real_network
 from pyetcd.member.bootstrap.startup_ports import WaitingPorts
 from pyetcd.member.bootstrap.succession_watch import SuccessionWatch
@@ -35,8 +38,7 @@ __all__ = [
     "open_log",
     "first_entries",
     "FIRST_TIME",
-    "plan",
-    "Plan",
+    "Outcome",
     "Start",
     "Identity",
     "find_peer_urls",

@@ -24,14 +24,15 @@ def record_yield(config: Config, reason: Yielded) -> None:
         replace_file(config.member_dir / _NAME, str(reason).encode())
 
 
-def check_yield(config: Config) -> None:
-    """Raise Yielded if the member has yielded since its log was created."""
+def find_yield(config: Config) -> str:
+    """Return the advice for a member that has yielded since its log was created, or else ""."""
     path = config.member_dir / _NAME
-    if not config.is_in_memory and probe.exists(path):
-        raise Yielded(
-            f"an earlier start was refused ({path.read_text('utf-8', 'replace')}); to use this"
-            f" member's data anyway, stop any member that was forced for good, and delete {path}"
-        )
+    if not probe.exists(path):
+        return ""
+    return (
+        f"an earlier start was refused ({path.read_text('utf-8', 'replace')}); to use this"
+        f" member's data anyway, stop any member that was forced for good, and delete {path}"
+    )
 
 
 def forget_yield(config: Config) -> None:

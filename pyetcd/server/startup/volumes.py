@@ -36,16 +36,20 @@ def require_no_data_elsewhere(data_dir: Path) -> None:
         places += [ROOT / name for name in _OTHER_VOLUMES]
     if data_dir.name == "member":
         places.append(data_dir.parent)
-    _refuse(data_dir, places, "to start without that data, turn off --take-over-data-dir")
+    advice = "to start without that data, turn off --take-over-data-dir"
+    if refusal := _explain_data(data_dir, places, advice):
+        raise BootstrapError(refusal)
 
 
-def check_unused_volumes(data_dir: Path) -> str:
-    """Return a warning if the image ignores a volume. Raises BootstrapError if it may have data."""
-    if data_dir != ROOT / IMAGE_DATA_DIR:
-        return ""
-    volumes = [ROOT / name for name in _VOLUMES] if _is_in_image() else [ROOT / _BITNAMI]
-    _refuse(data_dir, volumes, "to convert etcd's data, also set ETCD_TAKE_OVER_DATA_DIR=true")
-    for volume in filter(is_mount_point, volumes):
+def find_data_on_volumes(data_dir: Path) -> str:
+    """Return advice if the image ignores a volume that may have data, or else ""."""
+    advice = "to convert etcd's data, also set ETCD_TAKE_OVER_DATA_DIR=true"
+    return _explain_data(data_dir, _ignored_volumes(data_dir), advice)
+
+
+def find_unused_volume(data_dir: Path) -> str:
+    """Return a warning if the image ignores a mounted volume, or else ""."""
+    for volume in filter(is_mount_point, _ignored_volumes(data_dir)):
         return (
             f"the volume at {volume} is not used, because the data directory is {data_dir}; set"
             f" ETCD_DATA_DIR={volume / 'data' if volume == ROOT / _BITNAMI else volume}"
@@ -65,6 +69,12 @@ def keep_former_working_directory(data_dir: Path) -> None:
         os.chdir(ROOT)
 
 
+def _ignored_volumes(data_dir: Path) -> list[Path]:
+    if data_dir != ROOT / IMAGE_DATA_DIR:
+        return []
+    return [ROOT / name for name in _VOLUMES] if _is_in_image() else [ROOT / _BITNAMI]
+
+
 def _is_in_image() -> bool:
     try:
         return Path.cwd() == ROOT / _ETCD_HOME and probe.is_dir(ROOT / IMAGE_DATA_DIR)
@@ -72,15 +82,17 @@ def _is_in_image() -> bool:
         return False
 
 
-def _refuse(data_dir: Path, places: Iterable[Path], advice: str) -> None:
+def _explain_data(data_dir: Path, places: Iterable[Path], advice: str) -> str:
+    """Return the refusal to start beside data in one of `places`, or "" if they have none."""
     found = [each for place in places for each in _find_data(place.absolute(), _DEPTH)]
-    if found := [each for each in found if each[0] != data_dir.absolute()]:
-        path, is_readable = max(found, key=lambda each: each[1])
-        what = f"the data in {path}" if is_readable else f"{path}, which this user cannot read"
-        raise BootstrapError(
-            f"refusing to start empty in {data_dir.absolute()} beside {what}; set"
-            f" ETCD_DATA_DIR={path} or --data-dir={path}, or data-dir in a --config-file; {advice}"
-        )
+    if not (found := [each for each in found if each[0] != data_dir.absolute()]):
+        return ""
+    path, is_readable = max(found, key=lambda each: each[1])
+    what = f"the data in {path}" if is_readable else f"{path}, which this user cannot read"
+    return (
+        f"refusing to start empty in {data_dir.absolute()} beside {what}; set"
+        f" ETCD_DATA_DIR={path} or --data-dir={path}, or data-dir in a --config-file; {advice}"
+    )
 
 
 def _find_data(directory: Path, depth: int) -> Iterator[tuple[Path, bool]]:

@@ -7,6 +7,7 @@ copied and moved as they would be on a machine.
     site.py       all machines, a client that writes to them, and the safety checks
     faults.py     a random sequence of faults, followed by the progress check
     disasters.py  the mode `--disasters`, in which a quorum may lose its data
+    decisions.py  one start in each combination of files, flags and peers, to compare releases
 """
 
 from scripts.sim.bootstrap.disasters import simulate_disasters

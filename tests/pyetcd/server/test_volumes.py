@@ -1,15 +1,21 @@
 """A member does not start empty beside its data. `make test-containers` uses the real image."""
 
+import asyncio
 import errno
 import os
+import shutil
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from pyetcd.config import parse
+from pyetcd.member.bootstrap import open_log
 from pyetcd.server.startup import volumes
-from pyetcd.server.startup.data_dir import find_other_log
+from pyetcd.server.startup.data_dir import find_data_elsewhere
 from pyetcd.server.startup.identity import BootstrapError
+from raft import StorageConfig
+from tests.pyetcd.member.bootstrap.network import FakeNetwork
 
 IMAGE = (Path(__file__).parents[3] / "Containerfile").read_text()
 
@@ -32,8 +38,18 @@ def with_data(directory, file="wal/0.wal"):
     return directory
 
 
+async def start_member(config):
+    storage = StorageConfig(config.data_dir, segment_bytes=4096)
+    with ExitStack() as closing:
+        outcome, _, _ = await open_log(config, storage, None, FakeNetwork().network(), closing)
+    shutil.rmtree(config.member_dir)
+    return outcome
+
+
 def start_with_defaults(root):
-    return find_other_log(parse([f"--data-dir={root / volumes.IMAGE_DATA_DIR}"], {}))
+    """Return the warning at a first start, or raise its refusal."""
+    config = parse([f"--data-dir={root / volumes.IMAGE_DATA_DIR}"], {})
+    return "".join(asyncio.run(start_member(config)).warnings)
 
 
 USUAL = ["bitnami/etcd/data", "var/lib/etcd", "var/lib/etcd/default", "etcd-data"]
@@ -55,7 +71,7 @@ def test_default_directory_of_the_image_is_refused_beside_data(root, place, monk
     with_data(root / place)
     with pytest.raises(BootstrapError, match=f"set ETCD_DATA_DIR={root / place} "):
         start_with_defaults(root)
-    assert find_other_log(parse([f"--data-dir={root}/chosen"], {})) == ""
+    assert find_data_elsewhere(parse([f"--data-dir={root}/chosen"], {})) == ""
     if "bitnami" not in place:
         monkeypatch.chdir(root)  # A machine may run both etcd and pyetcd.
         assert start_with_defaults(root) == ""
@@ -141,7 +157,9 @@ def test_files_and_broken_links_on_a_volume_are_not_data(root):
         (["data/a", "var/lib/etcd/data/a"], "data", "var/lib/etcd"),
     ],
 )
-def test_relative_path_still_finds_a_volume_of_1_7(root, monkeypatch, places, mounted, expected):
+def test_relative_path_still_finds_a_volume_of_an_image_that_worked_in_the_root(
+    root, monkeypatch, places, mounted, expected
+):
     monkeypatch.setattr("os.path.ismount", lambda path: path == root / mounted)
     for place in places:
         with_data(root / place)

@@ -61,6 +61,18 @@ def test_unreadable_location_counts_as_empty_only_if_it_is_missing_and_no_policy
         assert asyncio.run(AutoRestore(config, config.backups).find_newest()) == NewestBackup()
 
 
+@pytest.mark.parametrize("name", ["link", "link/backups"])
+def test_link_to_a_missing_volume_is_not_taken_for_a_new_directory(
+    tmp_path: Path, name: str
+) -> None:
+    (tmp_path / "link").symlink_to("volume")
+    config = parse([f"--backup-dir={tmp_path / name}"], {})
+    with pytest.raises(BootstrapError, match="does not exist"):
+        asyncio.run(AutoRestore(config, config.backups).find_newest())
+    (tmp_path / "volume").mkdir()
+    assert asyncio.run(AutoRestore(config, config.backups).find_newest()) == NewestBackup()
+
+
 @pytest.mark.sampled
 @pytest.mark.parametrize("obstacle", ["", "damage", "gap", "data", "wal"])
 def test_restore_needs_all_changes_and_empty_directories(

@@ -176,7 +176,8 @@ def test_member_with_hanging_backup_disk_serves_and_stops(
     hanging, earlier = threading.Event(), set(threading.enumerate())
     monkeypatch.setattr("pyetcd.backup.archive.worker.TIMEOUT_SECONDS", 0.1)
     monkeypatch.setattr(Directory, "files", lambda *_: hanging.wait() and {})
-    with Server(f"--backup-dir={tmp_path}", "--backup-changes-interval=100ms") as server:
+    flags = "--backup-changes-interval=100ms", "--if-backups-exist=ignore"
+    with Server(f"--backup-dir={tmp_path}", *flags) as server:
         wait_for(lambda: metric(server, "failures_total") >= 4)
         server.client.put("k", "v")
         assert sum(thread.name == "backup" for thread in set(threading.enumerate()) - earlier) <= 2

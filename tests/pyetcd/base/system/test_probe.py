@@ -18,9 +18,8 @@ from pyetcd.config import parse, served
 from pyetcd.deployment.draft import Draft
 from pyetcd.deployment.in_place import is_running
 from pyetcd.deployment.sharing import protect_secrets
+from pyetcd.member.bootstrap.facts import read_facts
 from pyetcd.member.bootstrap.set_aside import has_snapshots, set_aside
-from pyetcd.member.bootstrap.succession import check_conflict
-from pyetcd.member.bootstrap.yielding import check_yield
 from pyetcd.server.startup.data_dir import CONFLICT, needs_conversion
 from pyetcd.v3.store import Store
 from tests.pyetcd.backup.etcd_files import write_database, write_log
@@ -181,12 +180,23 @@ def test_data_of_etcd_is_not_read_without_its_database_or_snapshots(tmp_path, mo
 
 
 @pytest.mark.parametrize(
-    ("check", "marker"), [(check_conflict, CONFLICT), (check_yield, "yielded")]
+    "name",
+    [
+        CONFLICT,
+        "yielded",
+        ".unfinished",
+        "LOCK",
+        "samples",
+        "initial-size",
+        "member",
+        "snap",
+        "wal",
+    ],
 )
-def test_member_does_not_start_while_a_marker_may_forbid_it(tmp_path, monkeypatch, check, marker):
-    config = parse(["--data-dir", str(tmp_path)], {})
+def test_member_does_not_start_while_a_fact_is_unknown(tmp_path, monkeypatch, name):
+    config, storage = parse(["--data-dir", str(tmp_path)], {}), raft.StorageConfig(tmp_path)
     with monkeypatch.context() as patch:
-        fail_at(patch, marker, "stat")
+        fail_at(patch, name, "stat", "listdir", "scandir")
         with pytest.raises(OSError, match="imitated"):
-            check(config)
-    check(config)
+            read_facts(config, storage)
+    read_facts(config, storage)

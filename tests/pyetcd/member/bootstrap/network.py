@@ -1,11 +1,18 @@
 """A fake network of running members."""
 
 import asyncio
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 
+from pyetcd.config import Config
+from pyetcd.member.bootstrap import Hooks, Outcome, Start, open_log
+from pyetcd.member.bootstrap.decision import Facts, next_step
+from pyetcd.member.bootstrap.facts import read_flags
+from pyetcd.member.bootstrap.first_identity import find_identity
 from pyetcd.member.bootstrap.remote import Network
 from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.cluster.peer_pages import Answer, Unreachable
+from raft import DiskStorage, MemoryFiles, StorageConfig
 from raft.transport.handshake import Hello
 
 
@@ -28,7 +35,7 @@ class FakeNetwork:
             self.answers[f"{url}/members"] = Answer(200, f"{cluster.id:x}", body)
 
     def network(self) -> Network:
-        """Return the network for `plan`."""
+        """Return the network for a starting member."""
         return Network(self._get, self._resolve, self._ask_nobody)
 
     async def _get(self, url: str) -> Answer:
@@ -47,3 +54,18 @@ class FakeNetwork:
 
     async def _resolve(self, host: str) -> str | None:
         return self.hosts.get(host)
+
+
+async def first_start(config: Config, network: Network, hooks: Hooks | None = None) -> Outcome:
+    """Return how a member without any files starts, but create no log."""
+    step = next_step(Facts(), read_flags(config))
+    identity = await find_identity(config, step, network, hooks or Hooks())
+    return Outcome(Start.JOIN if identity.joined else Start.NEW, identity)
+
+
+async def restart(config: Config, stored_identity: bytes, network: Network) -> Outcome:
+    """Return how a member starts from a log in memory that has this identity."""
+    storage, files = StorageConfig(config.data_dir, segment_bytes=4096), MemoryFiles()
+    DiskStorage.create(storage, stored_identity, files).close()
+    with ExitStack() as closing:
+        return (await open_log(config, storage, files, network, closing))[0]

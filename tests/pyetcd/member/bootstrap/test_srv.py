@@ -9,9 +9,9 @@ import pytest
 
 from pyetcd.base.parsers.urls import UrlsMap
 from pyetcd.config import parse
-from pyetcd.member.bootstrap import BootstrapError, Start, find_peer_urls, plan
+from pyetcd.member.bootstrap import BootstrapError, Start, find_peer_urls
 from pyetcd.member.bootstrap.srv import LookupFailed, Record, lookup_srv, srv_cluster
-from tests.pyetcd.member.bootstrap.network import FakeNetwork
+from tests.pyetcd.member.bootstrap.network import FakeNetwork, first_start, restart
 from tests.support.dns_server import DnsServer
 
 pytestmark = pytest.mark.asyncio
@@ -147,11 +147,11 @@ async def test_member_starts_a_cluster_from_srv_records(
     network = FakeNetwork(hosts=HOSTS).network()
     line = "-name a -discovery-srv x.test -initial-advertise-peer-urls http://a.test:1"
     config = parse(line.split(), {})
-    got = await plan(config, None, network)
+    got = await first_start(config, network)
     assert got.start is Start.NEW
     assert got.identity.token == "etcd-cluster"
     assert sorted(member.name for member in got.identity.members) == ["0", "2", "a"]
     assert "got bootstrap from DNS for etcd-server at http://a.test:1" in caplog.messages
-    again = await plan(config, got.identity.encode(), network)
+    again = await restart(config, got.identity.encode(), network)
     assert again.warnings[0].startswith("DNS SRV discovery ignored")
     assert len(await find_peer_urls(config, network)) == 3

@@ -1,7 +1,6 @@
 """When a newly bootstrapped cluster yields to an earlier one that counts on its machines."""
 
 import asyncio
-from contextlib import nullcontext
 from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,13 +11,13 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.member.bootstrap.succession import (
-    check_conflict,
+    find_conflict,
     find_rival,
     may_have_rival,
 )
 from pyetcd.member.bootstrap.succession_watch import SuccessionWatch
 from pyetcd.server.cluster.membership import MAX_EXACT_ID, MAX_ID, Member, Membership
-from pyetcd.server.startup.identity import BootstrapError, Identity
+from pyetcd.server.startup.identity import Identity
 from raft.transport.handshake import Hello
 from tests.pyetcd.member.bootstrap.network import FakeNetwork
 from tests.support.virtual_time import virtual
@@ -176,8 +175,7 @@ async def test_member_gives_up_its_log_for_a_rival_only_if_its_cluster_is_certai
     assert member.record_log_lost.called == is_empty
     for stop in (member.fail, member.end):
         assert ("gives way" if is_empty else "two clusters claim") in str(stop.call_args)
-    with nullcontext() if is_empty else pytest.raises(BootstrapError, match="expects its member"):
-        check_conflict(member.config)
+    assert ("expects its member" in find_conflict(member.config)) != is_empty
 
 
 @pytest.mark.sampled

@@ -6,9 +6,9 @@ import pytest
 
 from pyetcd.base.parsers.urls import parse_urls_map
 from pyetcd.config import parse
-from pyetcd.member.bootstrap import BootstrapError, Identity, Plan, Start, plan
+from pyetcd.member.bootstrap import BootstrapError, Identity, Outcome, Start
 from pyetcd.server.cluster.membership import Member, Membership
-from tests.pyetcd.member.bootstrap.network import FakeNetwork
+from tests.pyetcd.member.bootstrap.network import FakeNetwork, first_start, restart
 from tests.support.polling import time_limit
 
 pytestmark = pytest.mark.asyncio
@@ -27,27 +27,31 @@ RUNNING = Membership(
 )
 
 
-async def plan_of(line: str, fake: FakeNetwork | None = None, stored: bytes | None = None) -> Plan:
-    """Return the plan for a command line."""
-    network = (fake or FakeNetwork()).network()
-    return await plan(parse(line.split(), {}), stored, network)
+async def outcome_of(
+    line: str, fake: FakeNetwork | None = None, stored: bytes | None = None
+) -> Outcome:
+    """Return how a member starts with a command line."""
+    config, network = parse(line.split(), {}), (fake or FakeNetwork()).network()
+    if stored is None:
+        return await first_start(config, network)
+    return await restart(config, stored, network)
 
 
 async def error_of(line: str, fake: FakeNetwork | None = None, stored: bytes | None = None) -> str:
     """Return the error that prevents a start."""
     with pytest.raises(BootstrapError) as caught:
-        await plan_of(line, fake, stored)
+        await outcome_of(line, fake, stored)
     assert "\n" not in str(caught.value)
     return str(caught.value)
 
 
 async def test_new_member_takes_its_identity_from_the_flags() -> None:
     """All members of the cluster compute the same IDs."""
-    got = await plan_of(f"{FLAGS} -initial-cluster-token t")
+    got = await outcome_of(f"{FLAGS} -initial-cluster-token t")
     expected = Membership.initial(parse_urls_map(PEERS), "t")
     mine = expected.by_name("a")
     assert mine is not None
-    assert got == Plan(
+    assert got == Outcome(
         Start.NEW,
         Identity(mine.id, expected.id, "a", "t", False, tuple(expected.in_order())),
     )
@@ -55,7 +59,7 @@ async def test_new_member_takes_its_identity_from_the_flags() -> None:
 
 async def test_single_new_member_has_etcds_ids_and_contacts_no_peer() -> None:
     fake = FakeNetwork()
-    got = await plan_of("", fake)
+    got = await outcome_of("", fake)
     assert f"{got.identity.member_id:x}" == "ce2a822cea30bfca"
     assert f"{got.identity.cluster_id:x}" == "7e27652122e8b2ae"
     assert fake.asked == []
@@ -64,7 +68,7 @@ async def test_single_new_member_has_etcds_ids_and_contacts_no_peer() -> None:
 async def test_new_member_asks_its_peers_whether_it_has_run_before() -> None:
     fake = FakeNetwork()
     fake.serve(Membership.initial(parse_urls_map(PEERS), "etcd-cluster"), B)
-    got = await plan_of(FLAGS, fake)
+    got = await outcome_of(FLAGS, fake)
     assert got.start is Start.NEW
     assert sorted(fake.asked) == [f"{B}/members", f"{C}/members"]
 
@@ -108,7 +112,7 @@ async def test_another_cluster_prevents_a_new_one_if_it_has_a_quorum_or_expects_
         if unstarted == A or len(voters & running) > len(voters - running):
             assert "cluster ID mismatch" in await error_of(FLAGS, fake)
         else:
-            assert (await plan_of(FLAGS, fake)).start is Start.NEW
+            assert (await outcome_of(FLAGS, fake)).start is Start.NEW
 
 
 @pytest.mark.sampled
@@ -218,7 +222,7 @@ async def test_peer_urls_with_two_schemes_for_one_address_are_refused() -> None:
 async def test_peer_urls_that_match_through_dns_are_accepted() -> None:
     """The text in -initial-cluster determines the ID."""
     fake = FakeNetwork(hosts={"host-a": "1.0.0.1"})
-    got = await plan_of(f"-name a -initial-advertise-peer-urls {A} -initial-cluster "
+    got = await outcome_of(f"-name a -initial-advertise-peer-urls {A} -initial-cluster "
                         "a=http://host-a:1", fake)  # fmt: skip
     assert got.identity.member.peer_urls == ("http://host-a:1",)
     line = f"-name a -initial-advertise-peer-urls {A} -initial-cluster a=http://host-b:1"
@@ -228,7 +232,7 @@ async def test_peer_urls_that_match_through_dns_are_accepted() -> None:
 async def test_joining_member_takes_its_identity_from_the_cluster() -> None:
     fake = FakeNetwork()
     fake.serve(RUNNING, C)
-    got = await plan_of(f"{FLAGS} -initial-cluster-state existing", fake)
+    got = await outcome_of(f"{FLAGS} -initial-cluster-state existing", fake)
     assert got.start is Start.JOIN
     assert got.identity == Identity(
         1,
@@ -258,7 +262,7 @@ async def test_joining_member_that_has_run_before_is_refused_unless_more_lists_d
             if entry:
                 fake.serve(Membership(9, others | {7: entry}), f"{C}{id}")
         if entries.count(added) > entries.count(has_run):
-            assert (await plan_of(line, fake)).identity.member_id == 7
+            assert (await outcome_of(line, fake)).identity.member_id == 7
         else:
             assert "member 7 has already been bootstrapped" in await error_of(line, fake)
         assert f"{A}/members" not in fake.asked
@@ -267,7 +271,7 @@ async def test_joining_member_that_has_run_before_is_refused_unless_more_lists_d
 async def test_joining_member_uses_the_first_response() -> None:
     fake = FakeNetwork(silent={f"{B}/members"})
     fake.serve(RUNNING, C)
-    await plan_of(f"{FLAGS} -initial-cluster-state existing", fake)
+    await outcome_of(f"{FLAGS} -initial-cluster-state existing", fake)
     assert fake.cancelled == [f"{B}/members"]
 
 
@@ -276,7 +280,7 @@ async def test_joining_member_matches_host_names_with_addresses() -> None:
     running = Membership(1, {1: Member(1, "", (A,)), 2: Member(2, "b", ("http://host-b:1",))})
     fake.serve(running, B)
     line = f"-name a -initial-cluster a={A},b={B} -initial-cluster-state existing"
-    assert (await plan_of(line, fake)).identity.members[1] == running.members[2]
+    assert (await outcome_of(line, fake)).identity.members[1] == running.members[2]
     # Two spellings of one address must not both match the same entry.
     assert "unmatched" in await error_of(line.replace(A, "http://host-b:1"), fake)
 
@@ -347,19 +351,19 @@ async def test_joining_member_with_a_wrong_url_gets_the_right_flag() -> None:
 
 
 async def test_restart_uses_the_stored_identity_and_contacts_no_peer() -> None:
-    first = await plan_of(FLAGS)
+    first = await outcome_of(FLAGS)
     stored = first.identity.encode()
     fake = FakeNetwork()
     for line in ("-data-dir d", FLAGS, f"{FLAGS} -initial-cluster-state existing"):
-        got = await plan_of(line, fake, stored)
-        assert got == Plan(Start.RESTART, first.identity, ())
+        got = await outcome_of(line, fake, stored)
+        assert got == Outcome(Start.RESTART, first.identity, ())
     assert fake.asked == []
 
 
 async def test_restart_with_changed_flags_warns() -> None:
-    first = await plan_of(FLAGS)
+    first = await outcome_of(FLAGS)
     stored = first.identity.encode()
-    got = await plan_of(f"-name a -initial-cluster a={A}", stored=stored)
+    got = await outcome_of(f"-name a -initial-cluster a={A}", stored=stored)
     (warning,) = got.warnings
     assert warning.startswith("--initial-cluster is ignored: ")
 

@@ -1,81 +1,38 @@
-"""Decides how a member starts, based on its flags, its log and the members already running."""
+"""Finds the identity of a member that has no usable log, from its flags and the other members."""
 
 from dataclasses import replace
-from enum import Enum
-from typing import NamedTuple
 
 from pyetcd.base.parsers.urls import Urls, UrlsMap, duplicate_url, format_urls_map, two_schemes
-from pyetcd.config import AUTO, Config
+from pyetcd.config import Config
 from pyetcd.member.bootstrap.auto import AutoStart
+from pyetcd.member.bootstrap.decision import Step
 from pyetcd.member.bootstrap.founding import Hooks
 from pyetcd.member.bootstrap.joining import joining_identity
 from pyetcd.member.bootstrap.new_cluster import check_advertised, new_identity
 from pyetcd.member.bootstrap.remote import Network
 from pyetcd.member.bootstrap.srv import srv_cluster
 from pyetcd.server.cluster.membership import Member, Membership, MembershipError
-from pyetcd.server.startup.data_dir import find_other_log
-from pyetcd.server.startup.identity import BadIdentity, BootstrapError, Identity, ignored_flags
+from pyetcd.server.startup.identity import BootstrapError, Identity
 lazy from pyetcd.member.bootstrap import discovery_v3
 lazy from pyetcd.member.bootstrap.discovery import real_discovery
 
 
-class Start(Enum):
-    # All state is recovered from the existing log.
-    RESTART = "restart"
-    # A new cluster is bootstrapped, with `identity.members` as its initial members.
-    NEW = "new"
-    # The log is replicated from the other members, which are reached through `identity.members`.
-    JOIN = "join"
+async def find_identity(
+    config: Config, step: Step, network: Network, hooks: Hooks, unusable: Exception | None = None
+) -> Identity:
+    """Wait until this member may bootstrap or join a cluster. Raises BootstrapError if it may not.
 
-
-class ForcedStart(NamedTuple):
-    """What `--force-new-cluster` has done."""
-
-    # Of the log, before the flag has added its entries
-    last_index: int
-    removed_members: tuple[int, ...]
-
-
-class Plan(NamedTuple):
-    start: Start
-    identity: Identity
-    # Warnings to log about flags that are probably wrong.
-    warnings: tuple[str, ...] = ()
-    forced: ForcedStart | None = None
-
-
-async def plan(
-    config: Config,
-    stored_identity: bytes | None,
-    network: Network,
-    *,
-    hooks: Hooks | None = None,
-    unusable: Exception | None = None,
-) -> Plan:
-    """Decide how to start.
-
-    `stored_identity` is the log's metadata, or None if there is no usable log. If a log exists but
-    is unusable, `unusable` says why. Raises BootstrapError if the member cannot start. On the
-    subclass ClusterFull, the caller may start a proxy instead (see `--discovery-fallback`).
+    This may register the member with a discovery service, save a new ID, or restore a backup. For
+    `Step.REPLACE`, `unusable` says what is wrong with the member's data.
     """
-    if stored_identity is not None:
-        identity = _decode(config, stored_identity)
-        return Plan(Start.RESTART, identity, tuple(ignored_flags(identity, config)))
-    warning = find_other_log(config)
     config = replace(config, initial_cluster=await _find_members(config, network))
     cluster, member = _initial_cluster(config)
-    hooks = hooks or Hooks()
-    if config.initial_cluster_state == AUTO:
-        await check_advertised(config, cluster, member, network)
-        identity = await AutoStart(config, cluster, member, network, hooks, unusable).find()
-    elif config.initial_cluster_state == "new":
-        identity = await new_identity(
-            config, cluster, member, network, hooks.backups, hooks.check_disk
-        )
-    else:
-        identity = await joining_identity(config, cluster, member, network)
-    start = Start.JOIN if identity.joined else Start.NEW
-    return Plan(start, identity, (warning,) if warning and unusable is None else ())
+    if step is Step.JOIN:
+        return await joining_identity(config, cluster, member, network)
+    await check_advertised(config, cluster, member, network)
+    if step is Step.BOOTSTRAP:
+        return await new_identity(config, cluster, member, network, hooks)
+    return await AutoStart(config, cluster, member, network, hooks, unusable).find()
 
 
 async def find_peer_urls(config: Config, network: Network) -> Urls:
@@ -99,16 +56,6 @@ async def _find_members(config: Config, network: Network) -> UrlsMap:
     if config.discovery_srv:
         return await srv_cluster(config, network)
     return config.initial_cluster
-
-
-def _decode(config: Config, stored_identity: bytes) -> Identity:
-    try:
-        return Identity.decode(stored_identity)
-    except BadIdentity as error:
-        raise BootstrapError(
-            f"the log in {config.wal_dir} has no valid member identity ({error}); start the"
-            " release of pyetcd that wrote it, restore a backup, or use another --data-dir"
-        ) from None
 
 
 def _initial_cluster(config: Config) -> tuple[Membership, Member]:

@@ -111,7 +111,11 @@ class Storage(Protocol):
 
 
 class Transport(Protocol):
-    """The interface to the network, which is allowed to lose messages."""
+    """The interface to the network, which is allowed to lose messages.
+
+    Call `Node.report_reachable` for each new connection. Otherwise, the peer drops the first
+    message, and asks for the summary of this server's log before it accepts any.
+    """
 
     def send(self, envelopes: list[Envelope]) -> None:
         """Send each message to its recipient, without blocking or raising."""

@@ -12,7 +12,7 @@ replies with its own term, or ignores the message. The only exceptions are `PreV
 Start reading at `Append` and its responses, which replicate the log.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from raft.types import Entry, Sample, SnapshotMeta
@@ -34,8 +34,7 @@ class PreVote:
 
     last_index: int  # >= 0; the index of the sender's last entry
     last_term: int  # >= 0
-    # If not 0, the sender passes on this round of a `Poll`, and expects a `PollResponse`. Before
-    # protocol version 5, the recipient sees an ordinary pre-vote, so it responds too.
+    # If not 0, the sender passes on this round of a `Poll`, and expects a `PollResponse`.
     poll_round: int = 0
 
 
@@ -251,7 +250,7 @@ class ReadIndexResponse:
 
     context: int  # >= 1
     read_index: int  # >= 1
-    cluster_time: int = 0  # >= 0; the leader's time, or 0 before protocol version 6
+    cluster_time: int = 0  # >= 0; the leader's time
 
 
 # ---------------------------------------------------------------------------- connection setup
@@ -314,5 +313,3 @@ class Envelope:
     recipient: int  # >= 1; equal to `sender` for a server's own votes and acknowledgements
     term: int  # >= 1; the sender's term, except in `PreVote` and a granted `PreVoteResponse`
     message: Message
-    # The protocol version of the frame in which it arrived, or 0 if it was never encoded
-    version: int = field(default=0, compare=False, repr=False)

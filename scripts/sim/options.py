@@ -159,7 +159,6 @@ def draw_world(seed: int) -> World:
         pre_vote=True,
         check_quorum=True,
         probe_disk=True,
-        mixed_versions=seed % 4 == 0,
         max_uncommitted_bytes=max(options.max_uncommitted_bytes, _LEAST_UNCOMMITTED_BYTES),
         # The server decides when to take snapshots.
         snapshot_entries=0,

@@ -78,8 +78,6 @@ class VerdictCheck:
         # Fill disks first, because that requires writes, which the other faults could block.
         in_order = sorted(faults.items(), key=lambda item: item[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
-        if self._world.options.mixed_versions:
-            self._expose_disk_faults()
         self._wait(_NOTICE_US)
         verdicts = self._verdicts()
         writers = self._writers(until=len(verdicts))
@@ -141,17 +139,6 @@ class VerdictCheck:
                 return True
         disk.is_full = False
         return False
-
-    def _expose_disk_faults(self) -> None:
-        """Write for a while, because heartbeats of the old protocol omit the state of the disk.
-
-        This also fills a hung follower's flow-control window if it is small. Otherwise, the test
-        writes would fill it, and so change the state that the verdicts have described.
-        """
-        for _ in range(_NOTICE_US // _STEP_US):
-            if (leader := self._cluster.leader()) is not None:
-                self._write(leader.server_id, lambda: None)
-            self._wait(_STEP_US)
 
     def _check_blame(self, verdict: Verdict, faults: dict[int, str]) -> None:
         is_partitioned = any(fault in _PARTITIONS for fault in faults.values())

@@ -91,7 +91,6 @@ def draw_locks(seed: int) -> Scenario:
         fault_seconds=choice((15, 40)),
         heartbeat_ticks=2,
         probe_disk=True,
-        mixed_versions=False,
         snapshot_entries=0,
         catch_up_entries=choice((0, 50)),
         segment_bytes=1 << 16,

@@ -11,9 +11,7 @@ from tests.pyetcd.server.cluster import SimulatedCluster, propose, put, read
 @pytest.mark.parametrize("hangs", [False, True])
 @pytest.mark.parametrize("leads", [False, True])
 def test_bad_disk_delays_only_the_first_write(leads: bool, hangs: bool) -> None:
-    cluster = SimulatedCluster(
-        mixed_versions=False, probe_disk=True, max_inflight_messages=4, slow_us=700 * MILLISECOND
-    )
+    cluster = SimulatedCluster(probe_disk=True, max_inflight_messages=4, slow_us=700 * MILLISECOND)
     member = cluster.leader if leads else cluster.followers[0]
     member.process.slow_until, member.process.storage.hangs = 1000 * SECOND, hangs
     first = propose(member, put("/first"))

@@ -170,7 +170,7 @@ def request(cluster: SimulatedCluster, member: SimulatedMember, line: str) -> li
 @pytest.mark.slow
 @pytest.mark.parametrize(("ttl", "left"), [(10, [7, 6]), (3, [1])])
 def test_follower_that_applies_late_states_the_v2_ttl_that_is_left(ttl, left):
-    cluster = SimulatedCluster(mixed_versions=False)
+    cluster = SimulatedCluster()
     follower = cluster.followers[0]
     written = request(cluster, follower, f"PUT /v2/keys/t?ttl={ttl}")
     cluster.run(0.001)
@@ -185,7 +185,7 @@ def test_follower_that_applies_late_states_the_v2_ttl_that_is_left(ttl, left):
 
 @pytest.mark.sampled
 def test_member_that_is_cut_off_shows_no_negative_v2_ttl():
-    cluster = SimulatedCluster(mixed_versions=False)
+    cluster = SimulatedCluster()
     follower = cluster.followers[0]
     request(cluster, follower, "PUT /v2/keys/t?ttl=3")
     cluster.run(0.1)

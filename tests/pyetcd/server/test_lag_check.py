@@ -102,7 +102,6 @@ def verdict_of(cluster: SimulatedCluster, member: SimulatedMember) -> Verdict:
 def test_clients_fail_over_until_the_member_has_caught_up(fault, monkeypatch, caplog):
     caplog.set_level(logging.INFO, "pyetcd.server.lag_check")
     cluster = SimulatedCluster(
-        mixed_versions=False,
         max_uncommitted_bytes=1 << 20,
         max_inflight_messages=2,
         catch_up_entries=0,
@@ -221,7 +220,7 @@ def test_member_does_not_flap_while_its_lag_hovers_around_the_limit(monkeypatch)
 
 
 def test_leader_that_is_behind_hands_over_until_it_has_caught_up(monkeypatch):
-    cluster = SimulatedCluster(mixed_versions=False)
+    cluster = SimulatedCluster()
     member = cluster.leader
     repair = slow_apply(cluster, member, monkeypatch)
     write_for(cluster, 5)
@@ -234,7 +233,7 @@ def test_leader_that_is_behind_hands_over_until_it_has_caught_up(monkeypatch):
 
 
 def test_leader_that_is_behind_keeps_its_clients_until_another_member_can_take_over(monkeypatch):
-    cluster = SimulatedCluster(mixed_versions=False)
+    cluster = SimulatedCluster()
     member = cluster.leader
     slow_apply(cluster, member, monkeypatch)
     write_for(cluster, 1)
@@ -249,7 +248,7 @@ def test_leader_that_is_behind_keeps_its_clients_until_another_member_can_take_o
 
 
 def test_failed_handover_is_repeated(monkeypatch):
-    cluster = SimulatedCluster(mixed_versions=False)
+    cluster = SimulatedCluster()
     member = cluster.leader
     slow_apply(cluster, member, monkeypatch)
     with monkeypatch.context() as patch:
@@ -261,7 +260,7 @@ def test_failed_handover_is_repeated(monkeypatch):
 
 @pytest.mark.parametrize("servers", [1, 3, 5])
 def test_reads_continue_and_the_leader_stays_while_all_disks_hang(servers):
-    cluster = SimulatedCluster(servers, mixed_versions=False)
+    cluster = SimulatedCluster(servers)
     term = cluster.leader.server.term
     write_for(cluster, 1)
     for hangs in True, False:
@@ -276,7 +275,7 @@ def test_reads_continue_and_the_leader_stays_while_all_disks_hang(servers):
 
 
 def test_leader_stays_ready_and_names_the_cause_if_all_followers_are_behind(monkeypatch, caplog):
-    cluster = SimulatedCluster(mixed_versions=False)
+    cluster = SimulatedCluster()
     leader, followers = cluster.leader, cluster.followers
     # The delay grows by half a second per second, so the followers keep hearing the leader.
     repair = congest(cluster, followers, 30, growth=0.5)
@@ -294,7 +293,7 @@ def test_leader_stays_ready_and_names_the_cause_if_all_followers_are_behind(monk
 
 
 def test_leader_that_inherits_an_overload_stays_for_a_while(monkeypatch):
-    cluster = SimulatedCluster(mixed_versions=False)
+    cluster = SimulatedCluster()
     monkeypatch.setattr(Core, "may_apply", lambda _: False)
     monkeypatch.setattr(Core, "is_overloaded", True)
     term = cluster.leader.server.term
@@ -310,7 +309,7 @@ def hand_over(cluster: SimulatedCluster, successor: SimulatedMember) -> None:
 
 
 def test_member_that_is_elected_while_it_is_behind_resigns_each_time(monkeypatch):
-    cluster = SimulatedCluster(mixed_versions=False)
+    cluster = SimulatedCluster()
     member, other = cluster.followers
     slow_apply(cluster, member, monkeypatch)
     for successor in other, cluster.leader:
@@ -321,7 +320,7 @@ def test_member_that_is_elected_while_it_is_behind_resigns_each_time(monkeypatch
 
 
 def test_member_that_has_caught_up_stays_leader(monkeypatch):
-    cluster = SimulatedCluster(mixed_versions=False)
+    cluster = SimulatedCluster()
     member = cluster.followers[0]
     repair = slow_apply(cluster, member, monkeypatch)
     write_for(cluster, 8)
@@ -333,7 +332,7 @@ def test_member_that_has_caught_up_stays_leader(monkeypatch):
 
 
 def test_leadership_settles_if_all_members_are_behind(monkeypatch):
-    cluster = SimulatedCluster(mixed_versions=False)
+    cluster = SimulatedCluster()
     monkeypatch.setattr(Core, "may_apply", lambda _: False)
     write_for(cluster, 15)
     term = cluster.leader.process.core.term

@@ -15,7 +15,7 @@ from tests.support.virtual_time import virtual
 
 
 def cluster_with_lease(ttl, start_seconds=3):
-    cluster = SimulatedCluster(start_seconds=start_seconds, mixed_versions=False)
+    cluster = SimulatedCluster(start_seconds=start_seconds)
     Client(cluster, cluster.leader).ask("Lease.LeaseGrant", LeaseGrantRequest(TTL=ttl, ID=1))
     return cluster
 

@@ -12,17 +12,14 @@ from tests.raft.consensus.link_patterns import PROMISED_TICKS, Case, cases, chec
 from tests.raft.consensus.server import make_server
 from tests.raft.consensus.timed_cluster import ELECTION_TICKS, HUNG, TimedCluster
 
-RELEASE_1_3 = 4
-
 
 def commits_in_time(cluster: TimedCluster, limit: int = PROMISED_TICKS) -> bool:
     return cluster.ticks_until_commit(limit) < limit
 
 
-def stuck_leader(versions: dict[int, int] | None = None) -> TimedCluster:
+def stuck_leader() -> TimedCluster:
     """Return three servers whose leader has a hung disk and no link to server 3."""
     cluster = TimedCluster(3)
-    cluster.versions = versions or {}
     cluster.cut((1, 3))
     cluster.slow_down(1, HUNG)
     return cluster
@@ -130,20 +127,15 @@ def test_full_leader_without_a_successor_commits_until_its_memory_limit() -> Non
     assert cluster.leaders != [1]
 
 
-@pytest.mark.parametrize(("old_servers", "ticks"), [((), 4), ((2, 3), 8)])
-def test_full_leader_hands_over_within_a_few_ticks(
-    old_servers: tuple[int, ...], ticks: int
-) -> None:
+def test_full_leader_hands_over_within_a_few_ticks() -> None:
     cluster = TimedCluster(3)
-    cluster.versions = dict.fromkeys(old_servers, RELEASE_1_3)
     cluster.fill(1)
-    assert commits_in_time(cluster, ticks)
+    assert commits_in_time(cluster, 4)
     assert cluster.leaders != [1]
 
 
 def test_full_leader_keeps_leading_if_too_few_disks_are_left_for_a_quorum() -> None:
     cluster = TimedCluster(3)
-    cluster.versions = {2: RELEASE_1_3}
     term = cluster.term
     cluster.fill(3)
     cluster.fill(1)
@@ -159,20 +151,6 @@ def test_full_leader_does_not_override_a_requested_transfer() -> None:
     cluster.fill(1)
     cluster.run(ELECTION_TICKS - 1)
     assert (cluster.leaders, leader.status().transferee) == ([1], 3)
-
-
-@pytest.mark.parametrize("is_full", [False, True])
-@pytest.mark.parametrize("old_servers", [(2,), (3,), (2, 3)])
-def test_stuck_leader_does_not_rely_on_the_unknown_disk_of_an_earlier_release(
-    old_servers: tuple[int, ...], is_full: bool
-) -> None:
-    cluster = stuck_leader(dict.fromkeys(old_servers, RELEASE_1_3))
-    cluster.slow_down(3, 0 if is_full else HUNG)
-    cluster.fill(3, full=is_full)
-    for _ in range(2 * PROMISED_TICKS):
-        assert not commits_in_time(cluster, 1)
-        assert cluster.can_read(2)
-    assert cluster.leaders == [1]
 
 
 def test_follower_whose_idle_disk_hangs_does_not_become_the_successor() -> None:

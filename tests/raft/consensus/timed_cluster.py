@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Final
 
-from raft.codec import NEWEST_VERSION, decode_envelopes, encode_envelopes
 from raft.consensus.config import CoreConfig
 from raft.errors import ProposalDropped
 from raft.lab.server import Checks, LabServer, bootstrap_disk
@@ -35,8 +34,6 @@ class TimedCluster:
         }
         # The (sender, recipient) pairs whose messages are lost.
         self.lost: set[tuple[int, int]] = set()
-        # The protocol version of each server that does not speak the newest one.
-        self.versions: dict[int, int] = {}
         self._write_ticks: dict[int, int] = {}
         self._waited_ticks = dict.fromkeys(voters, 0)
         self._requests = 0
@@ -107,10 +104,4 @@ class TimedCluster:
             link = envelope.sender, envelope.recipient
             if link in self.lost or envelope.recipient not in self.servers:
                 continue
-            arrived = [envelope]
-            if self.versions:
-                version = min(self.versions.get(end, NEWEST_VERSION) for end in link)
-                frame = encode_envelopes(arrived, version)
-                arrived = decode_envelopes(frame) if frame else []
-            for message in arrived:
-                queue += self.servers[envelope.recipient].step(message)
+            queue += self.servers[envelope.recipient].step(envelope)

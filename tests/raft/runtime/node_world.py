@@ -22,6 +22,7 @@ from raft import (
     StorageConfig,
     bootstrap,
 )
+from raft.messages import Append, CommitTo, Heartbeat, InstallSnapshot, LogSummary
 from raft.runtime.disk_threads import DiskThread, StartWorker
 from tests.raft.storage.crash_files import UnflushedFiles
 from tests.support.polling import until
@@ -148,6 +149,7 @@ class World:
         self.sent: list[Envelope] = []
         # Delivers messages. None loses them.
         self.deliver: Callable[[list[Envelope]], None] | None = None
+        self._introduced: set[tuple[int, int, bool]] = set()
         self.failures: list[BaseException] = []
         self.leaderships: list[Leadership] = []
         # Called after each change of the leadership.
@@ -204,6 +206,16 @@ class World:
         if self.node.core.configuration.voters == (self.id,):
             await until(lambda: self.node.leadership.role == "leader")
         return self
+
+    def hear(self, envelopes: list[Envelope]) -> None:
+        """Deliver messages from a peer, after the summary of a log that agrees with this one."""
+        first, log = envelopes[0], self.node.core.log
+        is_leader = isinstance(first.message, Append | CommitTo | Heartbeat | InstallSnapshot)
+        if (peer := (first.sender, first.term, is_leader)) not in self._introduced:
+            self._introduced.add(peer)
+            summary = LogSummary(0, log.samples(log.last_index), is_leader, wants_reply=False)
+            envelopes = [Envelope(first.sender, self.id, first.term, summary), *envelopes]
+        self.node.receive(envelopes)
 
     async def applies(self, *data: bytes) -> None:
         """Propose data and wait until it is applied."""

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import threading
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -52,6 +53,8 @@ def connect(*worlds: World) -> None:
 
     for world in worlds:
         world.deliver = deliver
+    for world, other in permutations(worlds, 2):
+        world.loop.call_soon(world.node.report_reachable, other.id)
 
 
 # ---------------------------------------------------------------------------------- usual life
@@ -93,14 +96,14 @@ async def test_restart_recovers_all_entries(tmp_path: Path):
 @in_loop
 async def test_message_gets_an_immediate_response_unless_a_batch_is_pending(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2), election_ticks=1_000).start()
-    world.node.receive([Envelope(2, 1, 1, Heartbeat(0, 0))])
+    world.hear([Envelope(2, 1, 1, Heartbeat(0, 0))])
     await until(lambda: world.node.leadership.leader == 2)
     world.sent.clear()
-    world.node.receive([Envelope(2, 1, 1, Heartbeat(0, 7))])
+    world.hear([Envelope(2, 1, 1, Heartbeat(0, 7))])
     assert [envelope.message for envelope in world.sent] == [HeartbeatResponse(7)]
     world.sent.clear()
     world.node.propose(b"x")
-    world.node.receive([Envelope(2, 1, 1, Heartbeat(0, 8))])
+    world.hear([Envelope(2, 1, 1, Heartbeat(0, 8))])
     world.node.propose(b"y")
     assert world.sent == []
     await until(lambda: len(world.sent) > 1)
@@ -123,7 +126,7 @@ async def test_waiting_read_is_repeated_once_when_the_leader_becomes_reachable(t
         await asyncio.sleep(10 * TICK_SECONDS)
         return sum(isinstance(envelope.message, ReadIndex) for envelope in world.sent)
 
-    node.receive([Envelope(2, 1, 1, Heartbeat(0, 0))])
+    world.hear([Envelope(2, 1, 1, Heartbeat(0, 0))])
     assert await requests_after_reaching(2) == 0
     node.read_index(lambda: None)
     assert await requests_after_reaching(3) == 1
@@ -140,7 +143,7 @@ async def test_each_change_of_leadership_is_reported(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=1_000).start()
     assert world.leaderships == []
     for sender, term in ((2, 1), (2, 1), (3, 2)):
-        world.node.receive([Envelope(sender, 1, term, Heartbeat(0, 0))])
+        world.hear([Envelope(sender, 1, term, Heartbeat(0, 0))])
         await until(lambda term=term: world.node.leadership.term == term)
         await until(lambda sender=sender: world.node.leadership.leader == sender)
     assert world.leaderships == [Leadership(1, 2, "follower"), Leadership(2, 3, "follower")]
@@ -170,7 +173,7 @@ async def test_campaign_requests_votes_at_once(tmp_path: Path):
 @in_loop
 async def test_election_begins_soon_after_leader_disconnects(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=300).start()
-    world.node.receive([Envelope(2, 1, 1, Heartbeat(0, 0))])
+    world.hear([Envelope(2, 1, 1, Heartbeat(0, 0))])
     await until(lambda: world.node.leadership.leader == 2)
     world.node.report_leader_lost()
     await until(lambda: any(isinstance(envelope.message, PreVote) for envelope in world.sent))
@@ -218,6 +221,19 @@ async def test_leader_counts_late_heartbeats(tmp_path: Path):
 
 
 @in_loop
+async def test_transport_without_encoding_or_connections_is_checked_too(tmp_path: Path):
+    world = await pair(tmp_path)[0].start()
+    append = Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))
+    world.node.receive([append])
+    assert world.node.core.log.last_index == 1
+    [question] = [envelope.message for envelope in world.sent]
+    assert question.wants_reply
+    world.node.receive([Envelope(2, 1, 2, LogSummary(1, question.samples, True, False)), append])
+    await until(lambda: world.machine.applied == [b"a"])
+    await world.stop()
+
+
+@in_loop
 async def test_transfer_to_unsuitable_server_fails(tmp_path: Path):
     worlds = pair(tmp_path)
     connect(*worlds)
@@ -252,7 +268,7 @@ async def test_missed_ticks_are_skipped(tmp_path: Path):
 @in_loop
 async def test_disk_probe_request_reaches_the_other_servers(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2), election_ticks=100_000).start()
-    world.node.receive([Envelope(2, 1, 1, Heartbeat(0, 0))])
+    world.hear([Envelope(2, 1, 1, Heartbeat(0, 0))])
     await until(lambda: world.sent != [])
     world.node.probe_disks()
     await until(lambda: ProbeDisk() in [envelope.message for envelope in world.sent])
@@ -304,7 +320,7 @@ async def test_snapshot_from_leader_is_restored_and_replaces_the_local_one(tmp_p
     receiver.write(path.read_bytes())
     receiver.commit()
     term = leader.node.core.term
-    world.node.receive([Envelope(2, 1, term, InstallSnapshot(meta))])
+    world.hear([Envelope(2, 1, term, InstallSnapshot(meta))])
     await until(lambda: world.machine.restored == [b"a", b"b"])
     assert world.machine.configuration.voters == (2,)
     await until(lambda: world.snapshot_files() == [name])
@@ -390,7 +406,7 @@ async def test_stopped_node_refuses_requests_and_ignores_events(tmp_path: Path):
     with pytest.raises(Stopped):
         await node.transfer_leadership(2, 1.0)
     assert not node.save_snapshot()
-    node.receive([Envelope(2, 1, 9, Heartbeat(0, 0))])
+    world.hear([Envelope(2, 1, 9, Heartbeat(0, 0))])
     node.campaign()
     node.report_unreachable(2)
     node.report_reachable(2)
@@ -502,7 +518,7 @@ async def test_bug_in_callback_stops_node(tmp_path: Path, where: str):
         world.node.save_snapshot()
     else:
         world.on_led = fail
-        world.node.receive([Envelope(2, 1, 9, Heartbeat(0, 0))])
+        world.hear([Envelope(2, 1, 9, Heartbeat(0, 0))])
     assert str(await world.fails()) == "a bug"
     await world.node.stop()
 
@@ -521,9 +537,9 @@ def test_disk_thread_exits_when_loop_is_closed() -> None:
 @in_loop
 async def test_only_a_planned_stop_saves_the_commit_index_of_the_last_entry(tmp_path, is_planned):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"last")]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"last")]))])
     await until(lambda: world.node.core.log.stable_index == 2)
-    world.node.receive([Envelope(2, 1, 2, CommitTo(2))])
+    world.hear([Envelope(2, 1, 2, CommitTo(2))])
     await world.node.stop(is_planned=is_planned)
     assert await recover_commit_index(tmp_path) == (2 if is_planned else 1)
 
@@ -537,8 +553,8 @@ async def recover_commit_index(directory: Path) -> int:
 async def stop_during_a_write(world: World) -> None:
     """Commit entries 2 and 3 and begin a planned stop, all while the write of 2 is held up."""
     world.files.may_write.clear()
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
-    world.node.receive([Envelope(2, 1, 2, Append(2, 2, 3, [Entry(3, 2, NORMAL, b"b")]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
+    world.hear([Envelope(2, 1, 2, Append(2, 2, 3, [Entry(3, 2, NORMAL, b"b")]))])
     world.loop.call_soon(world.files.may_write.set)
     await world.node.stop(is_planned=True)
 
@@ -569,10 +585,10 @@ async def test_planned_stop_writes_nothing_after_a_failed_write(tmp_path, monkey
 @in_loop
 async def test_planned_stop_writes_nothing_after_a_bug(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
     await until(lambda: world.node.core.log.stable_index == 2)
     world.machine.on_apply = lambda: 1 / 0
-    world.node.receive([Envelope(2, 1, 2, CommitTo(2))])
+    world.hear([Envelope(2, 1, 2, CommitTo(2))])
     await world.fails()
     await world.node.stop(is_planned=True)
     assert await recover_commit_index(tmp_path) == 1
@@ -602,11 +618,11 @@ async def test_planned_stop_saves_the_commit_index_if_the_only_peer_is_a_learner
 async def test_server_starts_alone_after_a_planned_stop_during_the_removal_of_its_peer(tmp_path):
     world = await World(tmp_path, voters=(1, 2), election_ticks=10_000).start()
     removal = Entry(2, 2, CONFIG, encode_change(ConfigChange((Change(REMOVE, 2),))))
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [removal]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 1, [removal]))])
     await until(lambda: world.node.core.log.stable_index == 2)
     # The removal commits while another write is in flight.
-    world.node.receive([Envelope(2, 1, 2, Append(2, 2, 1, [Entry(3, 2, NORMAL, b"a")]))])
-    world.node.receive([Envelope(2, 1, 2, CommitTo(2))])
+    world.hear([Envelope(2, 1, 2, Append(2, 2, 1, [Entry(3, 2, NORMAL, b"a")]))])
+    world.hear([Envelope(2, 1, 2, CommitTo(2))])
     assert list(world.machine.configuration.servers) == [1]
     await world.node.stop(is_planned=True)
     assert await recover_commit_index(tmp_path) == 2
@@ -618,7 +634,7 @@ async def test_server_starts_alone_after_a_planned_stop_during_the_removal_of_it
 @in_loop
 async def test_planned_stop_adds_no_write_if_the_one_in_flight_has_the_commit_index(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
     await world.node.stop(is_planned=True)
     assert sum(world.node.disk_durations.writes.counts) == 1
     assert await recover_commit_index(tmp_path) == 2
@@ -633,9 +649,9 @@ async def test_planned_stop_saves_the_leaders_snapshot_and_the_entry_after_it(tm
     world.disk.begin_snapshot(meta).commit()
     # The node learns that a write has ended only when the loop runs, so the first stays in flight.
     if in_flight == "an earlier entry":
-        world.node.receive([Envelope(2, 1, 3, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
-    world.node.receive([Envelope(2, 1, 3, InstallSnapshot(meta))])
-    world.node.receive([Envelope(2, 1, 3, Append(9, 3, 10, [last]))])
+        world.hear([Envelope(2, 1, 3, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
+    world.hear([Envelope(2, 1, 3, InstallSnapshot(meta))])
+    world.hear([Envelope(2, 1, 3, Append(9, 3, 10, [last]))])
     await world.node.stop(is_planned=True)
     assert world.failures == []
     restarted = World(tmp_path)
@@ -653,7 +669,7 @@ async def test_planned_stop_saves_the_samples_of_a_snapshot_that_awaits_its_writ
     samples = [Sample(1, 1, 0), Sample(2, 2, 21), Sample(5, 3, 51), Sample(9, 3, 91)]
     # The new term starts a write, which is still in flight when the snapshot arrives.
     for message in Heartbeat(0, 0), LogSummary(9, samples, True, False), InstallSnapshot(meta):
-        world.node.receive([Envelope(2, 1, 3, message)])
+        world.hear([Envelope(2, 1, 3, message)])
     await world.node.stop(is_planned=True)
     restarted = World(tmp_path)
     await restarted.stop()
@@ -664,8 +680,8 @@ async def test_planned_stop_saves_the_samples_of_a_snapshot_that_awaits_its_writ
 async def test_planned_stop_replaces_the_entry_in_flight_before_committing_it(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
     old, new = Entry(2, 2, NORMAL, b"old"), Entry(2, 3, NORMAL, b"new")
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [old]))])
-    world.node.receive([Envelope(3, 1, 3, Append(1, 1, 2, [new]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 1, [old]))])
+    world.hear([Envelope(3, 1, 3, Append(1, 1, 2, [new]))])
     await world.node.stop(is_planned=True)
     restarted = World(tmp_path)
     await restarted.stop()
@@ -676,11 +692,11 @@ async def test_planned_stop_replaces_the_entry_in_flight_before_committing_it(tm
 @in_loop
 async def test_snapshot_that_is_ahead_of_the_log_on_disk_survives_a_crash(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"a")]))])
     await until(lambda: world.node.core.log.stable_index == 2)
     world.files.may_write.clear()
     try:
-        world.node.receive([Envelope(2, 1, 2, Append(2, 2, 3, [Entry(3, 2, NORMAL, b"b")]))])
+        world.hear([Envelope(2, 1, 2, Append(2, 2, 3, [Entry(3, 2, NORMAL, b"b")]))])
         await until(lambda: world.machine.applied == [b"a", b"b"])
         await world.saves_snapshot()
         shutil.copytree(world.directory, tmp_path / "crashed" / world.directory.name)
@@ -699,7 +715,7 @@ async def test_samples_survive_a_restart_after_a_snapshot_from_the_leader(tmp_pa
     world.disk.begin_snapshot(meta).commit()
     samples = [Sample(1, 1, 0), Sample(2, 2, 21), Sample(5, 3, 51), Sample(9, 3, 91)]
     messages = LogSummary(9, samples, is_leader=True, wants_reply=False), InstallSnapshot(meta)
-    world.node.receive([Envelope(2, 1, 3, message) for message in messages])
+    world.hear([Envelope(2, 1, 3, message) for message in messages])
     await until(lambda: world.node.core.applied_index == 9)
     await world.stop()
     restarted = World(tmp_path)
@@ -719,7 +735,7 @@ async def test_node_sends_its_summary_on_a_new_connection(tmp_path: Path):
 @in_loop
 async def test_fork_is_recorded_or_else_the_log_says_so(tmp_path: Path, caplog, can_mark):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
     await until(lambda: world.node.core.log.stable_index == 2)
     world.files.fails_creates = not can_mark
     summary = LogSummary(2, [Sample(1, 1, 0), Sample(2, 3, 31)], is_leader=True, wants_reply=False)
@@ -734,7 +750,7 @@ async def test_fork_is_recorded_or_else_the_log_says_so(tmp_path: Path, caplog, 
 @in_loop
 async def test_samples_survive_a_restart_after_a_snapshot_of_its_own(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
     await until(lambda: world.node.core.log.stable_index == 2)
     await world.saves_snapshot()
     samples = world.node.core.log.samples(2)
@@ -749,7 +765,7 @@ async def test_samples_survive_a_restart_after_a_snapshot_of_its_own(tmp_path: P
 async def test_idle_node_notices_that_its_log_has_lost_the_snapshots_last_entry(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
     shutil.copytree(world.disk.wal_path, tmp_path / "old")
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
     await until(lambda: world.node.core.log.stable_index == 2)
     await world.saves_snapshot()
     await world.stop()
@@ -765,7 +781,7 @@ async def test_crash_before_the_log_records_the_leaders_snapshot_is_no_loss(tmp_
     world.disk.begin_snapshot(meta).commit()
     world.files.may_write.clear()
     try:
-        world.node.receive([Envelope(2, 1, 3, InstallSnapshot(meta))])
+        world.hear([Envelope(2, 1, 3, InstallSnapshot(meta))])
         await until(StorageConfig(world.directory).samples_path.exists)
         shutil.copytree(world.directory, tmp_path / "crashed" / world.directory.name)
     finally:

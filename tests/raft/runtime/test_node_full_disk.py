@@ -134,9 +134,9 @@ async def test_stop_does_not_wait_for_disk_space(tmp_path: Path):
 async def test_planned_stop_on_a_full_disk_commits_only_the_entries_that_fit(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
     world.files.is_full = True
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, MOST)]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, MOST)]))])
     await until(lambda: world.node.core.disk_full)
-    world.node.receive([Envelope(2, 1, 2, Append(2, 2, 3, [Entry(3, 2, NORMAL, b"in memory")]))])
+    world.hear([Envelope(2, 1, 2, Append(2, 2, 3, [Entry(3, 2, NORMAL, b"in memory")]))])
     await world.node.stop(is_planned=True)
     restarted = await World(tmp_path).start()
     await restarted.stop()
@@ -147,10 +147,10 @@ async def test_planned_stop_on_a_full_disk_commits_only_the_entries_that_fit(tmp
 async def test_planned_stop_saves_the_commit_index_after_an_earlier_write_was_refused(tmp_path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=100_000).start()
     log = world.node.core.log
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"fits")]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, b"fits")]))])
     await until(lambda: log.stable_index == 2)
     world.files.is_full = True
-    world.node.receive([Envelope(2, 1, 2, Append(2, 2, 2, [Entry(3, 2, NORMAL, HALF + HALF)]))])
+    world.hear([Envelope(2, 1, 2, Append(2, 2, 2, [Entry(3, 2, NORMAL, HALF + HALF)]))])
     assert log.writing_index == 3
     await until(lambda: log.writing_index == 2)
     await world.node.stop(is_planned=True)
@@ -164,9 +164,9 @@ async def test_planned_stop_commits_no_entry_whose_write_awaits_a_retry(tmp_path
     monkeypatch.setattr("raft.runtime.disk_threads.ROOM_SECONDS", 1000.0)
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
     world.files.is_full = True
-    world.node.receive([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, HALF + HALF)]))])
+    world.hear([Envelope(2, 1, 2, Append(1, 1, 1, [Entry(2, 2, NORMAL, HALF + HALF)]))])
     await until(lambda: world.node.core.disk_full)
-    world.node.receive([Envelope(2, 1, 2, Append(2, 2, 2, []))])
+    world.hear([Envelope(2, 1, 2, Append(2, 2, 2, []))])
     await world.node.stop(is_planned=True)
     restarted = World(tmp_path)
     await restarted.stop()

@@ -48,9 +48,9 @@ async def follower(
         start_worker=lambda *_: worker or Worker(),
     )
     await world.start()
-    world.node.receive([HEARTBEAT])
+    world.hear([HEARTBEAT])
     await pass_ticks(HEARTBEAT_TICKS + phase + 0.5)
-    world.node.receive([HEARTBEAT])
+    world.hear([HEARTBEAT])
     yield world
     await world.stop()
 
@@ -59,7 +59,7 @@ async def elect(world: World) -> None:
     world.node.campaign()
     noop_index = world.node.core.log.last_index + 1
     for response in (PreVoteResponse(True), VoteResponse(True), AppendResponse(noop_index)):
-        world.node.receive([Envelope(2, 1, 2, response)])
+        world.hear([Envelope(2, 1, 2, response)])
         await pass_ticks(1)
     assert world.node.core.applied_index == noop_index
 
@@ -129,7 +129,7 @@ async def test_write_counts_as_slow_after_exactly_two_ticks(tmp_path: Path, phas
         log = world.node.core.log
         entry = Entry(log.last_index + 1, 1, NORMAL, b"a")
         append = Append(log.last_index, log.last_term, entry.index, [entry])
-        world.node.receive([Envelope(2, 1, 1, append)])
+        world.hear([Envelope(2, 1, 1, append)])
         assert await ticks_until(lambda: log.disk_is_slow) == 2
 
 
@@ -154,6 +154,6 @@ async def test_leaderless_follower_campaigns_soon_after_refusing_a_stale_candida
     )
     await world.start()
     await pass_ticks(1.5)
-    world.node.receive([Envelope(2, 1, 2, PreVote(0, 0))])
+    world.hear([Envelope(2, 1, 2, PreVote(0, 0))])
     assert await ticks_until(lambda: world.node.core.role != "follower") <= 2
     await world.stop()

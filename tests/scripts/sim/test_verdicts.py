@@ -8,7 +8,6 @@ import pytest
 from pyetcd.monitoring import quorum
 from pyetcd.monitoring.report import WORKING, Report
 from pyetcd.monitoring.verdict import Verdict, judge
-from pyetcd.server.lag_check import LagCheck
 from raft.consensus import core
 from raft.consensus.follower import Follower
 from raft.sim import SECOND, Options, Simulation, Unsafe
@@ -23,7 +22,7 @@ pytestmark = pytest.mark.skipif(
 
 def check(*faults: str, loses: int = 0, slow_us: int = 220_000, **options: int) -> None:
     """Check a fault for each member, with the leader first, and then the loss of one of them."""
-    settings = {"probe_disk": True, "mixed_versions": False, **options}
+    settings = {"probe_disk": True, **options}
     usual = Options(1, len(faults), snapshot_entries=0, clients=0, segment_bytes=4096, **settings)
     simulation = Simulation(usual, None, partial(Etcd, Load(watchers=0)))
     world, cluster, etcd = simulation.world, simulation.cluster, simulation.application
@@ -41,7 +40,7 @@ def test_verdict_is_accurate_under_each_fault(fault: str) -> None:
     check(fault, "", "", loses=1)
     check("", "", fault)
     check("", fault, fault)
-    check("hung disk", fault, "", mixed_versions=True)
+    check("hung disk", fault, "")
 
 
 @pytest.mark.slow
@@ -74,10 +73,9 @@ def test_tolerance_holds_with_disks_that_are_slower_than_the_election_timeout() 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("mixed_versions", [False, True])
 @pytest.mark.parametrize("window", [1, 2, 3])
-def test_verdict_is_accurate_on_a_hung_follower_with_a_full_window(mixed_versions, window) -> None:
-    check("", "hung disk", "", mixed_versions=mixed_versions, max_inflight_messages=window)
+def test_verdict_is_accurate_on_a_hung_follower_with_a_full_window(window) -> None:
+    check("", "hung disk", "", max_inflight_messages=window)
 
 
 @pytest.mark.slow
@@ -85,13 +83,6 @@ def test_check_finds_a_hung_follower_that_gets_no_more_entries(monkeypatch) -> N
     monkeypatch.setattr(Follower, "report_received", lambda _: None)
     with pytest.raises(Unsafe, match="a write contradicts"):
         check("", "hung disk", "", max_inflight_messages=1)
-
-
-@pytest.mark.slow
-def test_check_finds_a_follower_of_an_old_leader_that_overlooks_its_lag(monkeypatch) -> None:
-    monkeypatch.setattr(LagCheck, "check", lambda *_, **__: None)
-    with pytest.raises(Unsafe, match="a write contradicts"):
-        check("", "hung disk", "", mixed_versions=True, max_inflight_messages=1)
 
 
 @pytest.mark.slow
@@ -132,4 +123,4 @@ def test_check_finds_a_verdict_that_is_corrected_only_after_a_write(monkeypatch)
 
     monkeypatch.setattr(verdicts, "judge", judge_late)
     with pytest.raises(Unsafe, match="a write contradicts"):
-        check("", "", "killed", mixed_versions=True)
+        check("", "", "killed")

@@ -101,9 +101,9 @@ def test_renewal_of_an_unknown_lease_fails_over_after_three_election_timeouts(ti
     assert stream.ended is not None
 
 
-def renewing(ttls, *, is_leader=False, has_old_leader=False, metadata=GO_CLIENT):
+def renewing(ttls, *, is_leader=False, metadata=GO_CLIENT):
     """Return a client and its stream, three seconds after granting leases with their TTL as ID."""
-    cluster = SimulatedCluster(start_seconds=4, mixed_versions=has_old_leader)
+    cluster = SimulatedCluster(start_seconds=4)
     client = Client(cluster, cluster.leader if is_leader else cluster.followers[0])
     for ttl in ttls:
         client.ask("Lease.LeaseGrant", LeaseGrantRequest(TTL=ttl, ID=ttl))
@@ -159,14 +159,6 @@ def test_renewal_fails_over_early_if_that_ends_no_session(metadata, is_single_ca
         requests.on_end()
     client.cluster.run(3)
     assert stream.ended is not None
-
-
-def test_short_lease_fails_over_early_even_if_no_leader_has_reported_its_time():
-    client, stream, requests = renewing([10], has_old_leader=True)
-    client.cluster.isolate(client.member)
-    requests.on_message(LeaseKeepAliveRequest(10))
-    client.cluster.run(3.5)
-    assert stream.ended == NO_LEADER
 
 
 @pytest.mark.slow

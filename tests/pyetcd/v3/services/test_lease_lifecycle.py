@@ -102,7 +102,7 @@ def test_keys_expire_with_their_latest_lease_and_never_with_an_earlier_one(first
 @pytest.mark.parametrize("source", ["log", "own snapshot", "leader's snapshot"])
 def test_recovered_member_expires_each_lease_at_the_same_time_as_the_others(source):
     load = Load(snapshot_count=1000 if source == "log" else 10)
-    cluster = SimulatedCluster(load=load, catch_up_entries=0, mixed_versions=False)
+    cluster = SimulatedCluster(load=load, catch_up_entries=0)
     client, member = Client(cluster, cluster.leader), cluster.followers[0]
     client.ask("Lease.LeaseGrant", lease.LeaseGrantRequest(1000, LASTING))
     sequences = product(["grant"], ["attach"], EVENTS, ["wait", "renew"], ["wait"])

@@ -20,7 +20,7 @@ LEASE = 1
 
 
 def start(size, **options):
-    return SimulatedCluster(size, mixed_versions=False, **options)
+    return SimulatedCluster(size, **options)
 
 
 def stall(cluster, *, is_stalled=True):
@@ -236,23 +236,6 @@ def test_early_response_needs_the_current_permission(monkeypatch, is_revoked):
     cluster.heal()
     cluster.run(3)
     assert len(call.take()) == (0 if is_revoked else 1)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("ttl", "left"), [(10, 6), (3, 1)])
-def test_leader_of_an_earlier_release_allows_no_early_response(monkeypatch, ttl, left):
-    monkeypatch.setattr("raft.sim.network.NEWEST_VERSION", 5)
-    cluster = start(3)
-    client = with_lease(cluster, cluster.followers[0], ttl)
-    call, requests = client.open("Lease.LeaseKeepAlive")
-    stall(cluster)
-    grant = client.begin("Lease.LeaseGrant", LeaseGrantRequest(ttl, LEASE + 1))
-    requests.on_message(LeaseKeepAliveRequest(LEASE))
-    cluster.run(4.2)
-    assert call.take() == []
-    stall(cluster, is_stalled=False)
-    cluster.run(0.5)
-    assert [response.TTL for response in (*call.take(), *grant.take())] == [left, left]
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@ GO = {"user-agent": "grpc-go/1.79.3", "hasleader": "true"}
 
 @pytest.fixture
 def client():
-    cluster = SimulatedCluster(1, mixed_versions=False)
+    cluster = SimulatedCluster(1)
     return Client(cluster, cluster.leader)
 
 

@@ -1,6 +1,5 @@
 """The root password of a new cluster, which comes from a file or an environment variable."""
 
-import codecs
 import os
 import re
 from collections.abc import Mapping
@@ -84,12 +83,10 @@ def _parse(content: bytes) -> bytes:
     """Strip byte order marks, line ends and blank lines. Raises ValueError if it is unusable."""
     if len(content) > _MAX_BYTES:
         raise ValueError(f"the password is longer than {_MAX_BYTES} bytes")
-    # Windows PowerShell writes UTF-16.
-    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        text = content.decode("utf-16" if is_utf16 else "utf-8-sig")
+        text = content.decode("utf-8-sig")
     except UnicodeError:
-        raise ValueError("the password is not valid UTF-8; use a text password") from None
+        raise ValueError("the password is not valid UTF-8; save it as UTF-8 text") from None
     text = "\n".join(line for line in re.split("[\r\n]", text) if line.strip())
     if not text:
         raise ValueError("the password is empty; provide one, or remove this setting")

@@ -61,7 +61,9 @@ class KeyPair(NamedTuple):
         except TypeError:
             raise ValueError("the key has a passphrase") from None
         except ValueError, UnsupportedAlgorithm:
-            raise ValueError("the key is not a valid private key in PEM format") from None
+            raise ValueError(
+                "the key is not a valid private key in PEM format, saved as UTF-8"
+            ) from None
         if not isinstance(key, PrivateKey):
             raise ValueError("the key is neither an ECDSA nor an RSA key")
         # A bundle may have several versions of a certificate.

@@ -106,7 +106,8 @@ def _load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: s
             f" not a certificate and its private key in PEM ({_reason(error)})"
         ) from None
     except OSError as error:
-        raise TlsError(f"{cert_flag} {cert_file}: {_reason(error)}") from None
+        pair = f"{cert_flag} {cert_file}, {key_flag} {key_file}"
+        raise TlsError(f"{pair}: {_reason(error)}") from None
 
 
 def _read(flag: str, path: str) -> bytes:

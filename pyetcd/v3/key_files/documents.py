@@ -127,13 +127,11 @@ def excerpt(name: str) -> str:
 
 
 def decoded(data: bytes) -> str:
-    encoding = json.detect_encoding(data)
     try:
-        return data.decode(encoding)
+        return data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
-        line = error.object[: error.start].decode(encoding, "replace").count("\n") + 1
-        name = encoding.removesuffix("-sig").upper()
-        raise InvalidFile(f"the text is not valid {name}; save the file as UTF-8", line) from None
+        line = error.object[: error.start].count(b"\n") + 1
+        raise InvalidFile("the text is not valid UTF-8; save the file as UTF-8", line) from None
 
 
 def likely_cause(text: str, line: int, mistakes: dict[str, str] = _MISTAKES) -> str:

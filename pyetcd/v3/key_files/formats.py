@@ -1,6 +1,5 @@
 """Decides which format a file has."""
 
-import json
 import re
 from pathlib import PurePath
 from typing import Final
@@ -29,5 +28,5 @@ def format_of(file_name: str, data: bytes) -> str:
     if named not in SETTINGS_FORMATS:
         return "json" if named == "json" else ""
     # `export` writes YAML or JSON under any name, such as prod.env.
-    first = _FIRST_LINE.search(data[:_SNIFFED_BYTES].decode(json.detect_encoding(data), "replace"))
+    first = _FIRST_LINE.search(data[:_SNIFFED_BYTES].decode("utf-8-sig", "replace"))
     return "" if first and _YAML_OR_JSON.match(first[1]) else named

@@ -106,8 +106,8 @@ class Signatures:
             key = self._algorithm.prepare_key(content)
         except (ValueError, TypeError, jwt.InvalidKeyError) as error:
             raise TlsError(
-                f"{flag}: no key for sign-method={config.algorithm} in PEM format, without a"
-                f" passphrase ({_reason(error)}); {_recipe(config.algorithm)}"
+                f"{flag}: no key for sign-method={config.algorithm} in PEM format, saved as UTF-8"
+                f" without a passphrase ({_reason(error)}); {_recipe(config.algorithm)}"
             ) from None
         if hasattr(key, "private_bytes") != (option == "priv-key"):
             other = "pub-key" if option == "priv-key" else "priv-key"

@@ -15,7 +15,7 @@ def read(argv: list[str], **environ: str) -> bytes | None:
     return password and password.read()
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("line_end", ["", "\n", "\r\n", "\n \n"])
 def test_only_line_endings_and_byte_order_marks_are_stripped(
     tmp_path: Path, encoding: str, line_end: str
@@ -31,6 +31,7 @@ def test_only_line_endings_and_byte_order_marks_are_stripped(
         (b"", "is empty"),
         (b"\xef\xbb\xbf \r\n", "is empty"),
         (b"secret\nsecret", "several lines"),
+        ("secret".encode("utf-16"), "save it as UTF-8"),
         ("secret".encode("utf-16-le"), "control characters"),
         (b"secret\xe4", "not valid UTF-8"),
         (1000 * b"secret", "longer than"),

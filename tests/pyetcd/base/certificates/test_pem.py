@@ -19,7 +19,6 @@ from pyetcd.testing.certificates import Authority
         lambda pem: pem.replace(b"-----\n-----", b"----------"),
         lambda pem: pem.rstrip(),
         lambda pem: b"\xef\xbb\xbf" + pem.replace(b"\n", b"\r\n"),
-        lambda pem: pem.decode().encode("utf-16"),
         lambda pem: b"subject=a\n" + pem.replace(b"\n-----BEGIN", b"\nissuer: b -----BEGIN"),
         lambda pem: pem.replace(b"\n", b"\n    "),
         lambda pem: pem.replace(b"\n", b"\\n"),

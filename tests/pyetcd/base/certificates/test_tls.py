@@ -541,13 +541,21 @@ def test_unusable_file_is_reported_with_its_flag(
     assert "\n" not in text
 
 
+@pytest.mark.parametrize("wrong", range(3), ids=["certificate", "key", "CA"])
+def test_file_in_utf_16_is_refused_with_the_remedy(ca: Authority, wrong: int) -> None:
+    paths = [*ca.issue("member"), ca.path]
+    install(paths[wrong], Path(paths[wrong]).read_text().encode("utf-16"))
+    with pytest.raises(TlsError, match=f"{paths[wrong]}.*save it as PEM in UTF-8"):
+        Certificates(TlsFiles(*paths[:2], trusted_ca_file=paths[2]))
+
+
 def test_file_that_cannot_be_normalized_is_reported_with_its_flag(
     ca: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cert, key = ca.issue("member")
-    install(cert, Path(cert).read_text().encode("utf-16"))
+    install(cert, Path(cert).read_bytes().replace(b"\n", b"\\n"))
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
-    with pytest.raises(TlsError, match=f"--cert-file {cert}: no such file"):
+    with pytest.raises(TlsError, match=f"--cert-file {cert}, --key-file {key}: no such file"):
         Certificates(TlsFiles(cert, key))
 
 

@@ -57,7 +57,7 @@ def read(name: str, text: str, encoding: str = "utf-8") -> tuple[dict[str, str],
     return {kv.key.decode(): kv.value.decode() for kv in reader.read()}, reader.warnings
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
 def test_encoding_and_line_ends_do_not_matter(encoding, newline):
     assert read(".env", ENV.replace("\n", newline), encoding) == (ENV_KEYS, [])

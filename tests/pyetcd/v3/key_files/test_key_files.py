@@ -49,7 +49,7 @@ def test_valid_file_is_parsed(content: str, expected: dict[str, str]) -> None:
     assert read(content) == expected
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("content", ["a: |\r\n  ü\r\n", '{\r\n\t"a": "ü\\n"\r\n}\r\n'])
 def test_encoding_and_line_endings_do_not_matter(content: str, encoding: str) -> None:
     assert read(content.encode(encoding)) == {"a": "ü\n"}
@@ -65,6 +65,7 @@ ALIAS_BOMB = "a0: &a0 x\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for
         ('{"header": {"cluster_id": 1}}', "the file contains no keys"),
         ("- a", "line 1: expected names with values"),
         ("a: 1\nb: München".encode("cp1252"), "line 2: the text is not valid UTF-8"),
+        ("a: 1".encode("utf-16"), "line 1: the text is not valid UTF-8; save the file as UTF-8"),
         ("a: 1\nb: \x1b", "line 2: YAML allows the character"),
         ("a: |\n    one\n  two", "line 3: invalid YAML"),
         ("a: 1\n[a]: b", "line 2: a name must be a string"),

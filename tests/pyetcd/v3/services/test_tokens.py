@@ -237,7 +237,6 @@ def test_public_key_is_read_in_any_spelling(pairs, tmp_path):
         pem.replace(b"\n", b"\r\n"),
         pem.replace(b"\n", b"\\n"),
         pem.decode().encode("utf-8-sig"),
-        pem.decode().encode("utf-16"),
         load_pem_public_key(pem).public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH),
     ):
         (tmp_path / "key").write_bytes(content)

@@ -9,10 +9,10 @@ from typing import Final
 
 from pyetcd.protocol import v2_errors
 
-VERSION: Final = "1.11.0"
+VERSION: Final = "2.0.0"
 
 # The release to which a cluster can roll back, and the latest command version that it understands
-PREVIOUS_RELEASE: Final = "1.10"
+PREVIOUS_RELEASE: Final = "1.11"
 PREVIOUS_COMMAND_VERSION: Final = 3
 
 # The value of "etcdserver" in the `/version` response.
@@ -22,7 +22,7 @@ ETCD_VERSION: Final = "3.7.5"
 CLUSTER_VERSION: Final = "3.7.0"
 
 # The version in the log and in snapshots. It stays at 3.6, because etcd 3.6 rejects a snapshot of a
-# later version, and pyetcd 1.3 reports it as the cluster version.
+# later version.
 STORAGE_VERSION: Final = "3.6.0"
 
 # The value of "etcdcluster" until the cluster version is set.

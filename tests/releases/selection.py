@@ -1,4 +1,4 @@
-"""Chooses the releases whose programs and processes CI tests."""
+"""Chooses the releases whose recorded clusters CI starts."""
 
 import pytest
 

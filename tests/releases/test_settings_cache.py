@@ -7,13 +7,13 @@ import pytest
 
 from pyetcd.client import Client
 from scripts.harness.processes import free_port
-from scripts.harness.releases import MIXED, PREVIOUS, RELEASES, ROOT, extract, interpreter
+from scripts.harness.releases import PREVIOUS, RELEASES, ROOT, VERSIONS, extract, interpreter
 from tests.releases.settings_cache import CACHES, RECORDED_URL, VALUES, load, save
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("release", MIXED[MIXED.index("1.9.0") :])
+@pytest.mark.parametrize("release", VERSIONS[VERSIONS.index("1.9.0") :])
 def test_client_starts_from_the_cache_of_a_release(release: str, tmp_path: Path) -> None:
     path = shutil.copy(CACHES / f"{release}.json", tmp_path)
     with Client(RECORDED_URL) as client:

@@ -1,6 +1,6 @@
 """Finds the old cluster's last write in the stopped members' data directories, for a planned move.
 
-The directories are compared on this machine, because the members may run an earlier release.
+The directories are compared on this machine, which is the only one that has all of them.
 """
 
 import shutil

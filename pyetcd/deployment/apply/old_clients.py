@@ -59,8 +59,8 @@ def describe(folder: ClusterFolder, survey: Survey, remotes: Mapping[Machine, Re
         lines.append(f"The records of at least one member go back only to {max(beginnings)}.")
     if silent:
         lines.append(
-            f"Cannot tell which clients use {', '.join(silent)}. That requires a release after 1.8,"
-            " and an audit log that is written to a directory."
+            f"Cannot tell which clients use {', '.join(silent)}. That requires an audit log"
+            " that is written to a directory."
         )
     return "\n".join(lines)
 

@@ -431,9 +431,9 @@ class Remote:
                 connection.flush()
 
 
-def read_program(name: str, package: str = "pyetcd.deployment.apply") -> str:
+def read_program(name: str) -> str:
     """Return the text of a file that runs on the machines."""
-    return files(package).joinpath(name).read_text("utf-8")
+    return files("pyetcd.deployment.apply").joinpath(name).read_text("utf-8")
 
 
 def pack(contents: Mapping[str, bytes], output: IO[bytes]) -> None:

@@ -28,6 +28,7 @@ from pyetcd.deployment.layout import SETTINGS
 from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.rotation import TRUSTING
 from pyetcd.protocol.majority import is_majority
+from pyetcd.version import PREVIOUS_RELEASE, version_key
 
 _STOP_LOCK_HOLDERS: Final = (
     "Stop the services that use locks or elections first, or two of them may hold the same lock."
@@ -217,6 +218,7 @@ class Run:
         self._folder.draft.check_current()
         self._folder.settings.check()  # The folder now has the edits from the machines.
         self._desired = survey.desired
+        _require_recent_release(survey)
         if postpones:
             survey = revocation.postpone(self._folder, survey)
         self._unrevoked = survey.unrevoked
@@ -413,3 +415,19 @@ class Run:
             if line not in self._shown:
                 self._shown.add(line)
                 self._say(line)
+
+
+def _require_recent_release(survey: Survey) -> None:
+    """Refuse machines whose program is too old, unless it is stopped and about to be replaced."""
+    old = [
+        desired.machine
+        for desired, installed in survey.reachable
+        if () < version_key(installed.version) < version_key(PREVIOUS_RELEASE)
+        and (installed.service.is_running or not changes.needs_build(desired, installed))
+    ]
+    if old:
+        raise InitError(
+            f"the program on {names_of(old)} is older than pyetcd {PREVIOUS_RELEASE}; first upgrade"
+            f" to {PREVIOUS_RELEASE} with the pyetcd apply of that release, or stop all members"
+            " with `sudo systemctl stop pyetcd`, and pass the new release with --source"
+        )

@@ -1,14 +1,10 @@
 """Folders that release 1.4 has written are adopted with their edits."""
 
-import json
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from pyetcd.deployment.apply import check_settings
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.settings import edits, parse
 from scripts.harness.releases import RELEASES, extract
@@ -161,23 +157,6 @@ def test_delivered_client_is_revoked_only_with_a_copy_of_its_certificate() -> No
     shutil.copy(lost / "client.pem", APP)
     init("revoke", "app")
     assert is_revoked(lost / "client.pem")
-
-
-def test_release_accepts_the_settings_of_a_new_cluster_but_no_other_unknown_ones() -> None:
-    shutil.rmtree(CLUSTER)
-    init("a=10.0.0.1")
-    # The script's own directory must not come first in the path.
-    command = [sys.executable, "-P", check_settings.__file__]
-    for extra, status in (({}, 0), ({"ETCD_AUDIT_KEY_PREFIXES": "a"}, 65)):
-        done = subprocess.run(
-            command,
-            input=json.dumps(settings("a") | extra),
-            env={"PYTHONPATH": str(extract(RELEASE))},
-            capture_output=True,
-            text=True,
-        )
-        assert done.returncode == status, done.stderr
-        assert "ignores ETCD_AUDIT_LOG and ETCD_AUTO_COMPACTION_BYTES and ETCD_PEER" in done.stdout
 
 
 @company.needs_openssl

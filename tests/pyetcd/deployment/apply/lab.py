@@ -114,10 +114,10 @@ class Lab:
         return output.getvalue()
 
     def deploy(self, size: int = 3) -> None:
-        """Set up a running cluster of release 1.5, which node1 leads."""
+        """Set up a running cluster of release 2.5, which node1 leads."""
         if size not in _deployed:
             self.init(members(*range(1, size + 1)))
-            self.apply(source("1.5"))
+            self.apply(source("2.5"))
             _deployed[size] = self.state()
         self.load(_deployed[size])
 
@@ -431,7 +431,7 @@ class _Remote:
             case "share" | "send_files":
                 assert arguments[0].startswith("/")
             case "try_restore" | "restore":
-                job = json.loads(arguments[arguments.index("--") + 2])
+                job = json.loads(arguments[arguments.index("--") + 1])
                 backups = b"".join(_read_source(upload, name) for name in job["sources"])
                 self._lab.restore_upload = backups
                 if b"a backup" not in backups and "s3://bucket" not in arguments:

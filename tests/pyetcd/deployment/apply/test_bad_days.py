@@ -209,7 +209,7 @@ def test_a_revocation_does_not_depend_on_the_rest_of_the_plan(lab: Lab, obstacle
     if obstacle == "quorum":
         lab.power_off(3)
         assert "Only the revocation lists of node1" in lab.refuse("--dry-run")
-    events = lab.fail(source("strict" if obstacle == "program" else "1.5")).events
+    events = lab.fail(source("strict" if obstacle == "program" else "2.5")).events
     assert events.index("claim node1") < events.index("revoke node1")
     assert (admitting(lab, lost), having(lab, TINY_QUOTA)) == ([], [])
 
@@ -291,10 +291,10 @@ def test_nothing_is_installed_until_the_members_can_reach_each_other(
         lab.deploy()
         lab.init("add node4=10.0.0.4")
     lab.world.blocked["10.0.0.4"] = "No route to host"
-    output = lab.refuse(source("1.5"), unless="--ignore-health")
+    output = lab.refuse(source("2.5"), unless="--ignore-health")
     assert "node1 cannot reach node4 at 10.0.0.4:2380: No route" in output
     lab.world.blocked.clear()
-    lab.apply(source("1.5"))
+    lab.apply(source("2.5"))
 
 
 def test_a_running_member_that_refuses_connections_is_behind_a_firewall(lab: Lab) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from pyetcd.deployment.apply import check_backups
 from scripts.harness.processes import free_port
-from scripts.harness.releases import RELEASES, ROOT, extract, interpreter
+from scripts.harness.releases import PREVIOUS, RELEASES, ROOT, extract, interpreter
 from scripts.harness.s3_server import BUCKET, needs_s3, s3_server
 from tests.pyetcd.backup.archive.bad_link import BadLink
 from tests.pyetcd.deployment.apply.lab import Lab
@@ -30,7 +30,7 @@ def problem(new: dict[str, str], *old: str, process: int = 0, sources: Path = RO
     return done.stderr
 
 
-@pytest.mark.parametrize("release", ["current", "1.4.0"])
+@pytest.mark.parametrize("release", ["current", PREVIOUS])
 def test_a_directory_must_exist_and_stays_empty(tmp_path: Path, release: str) -> None:
     sources = ROOT if release == "current" else extract(RELEASES[release])
     if sources is None:

@@ -70,7 +70,7 @@ def test_nothing_is_written_anywhere_without_consent(
         lab.apply()
     else:
         lab.edit(2, SETTING)
-    flags = mode or source("1.6")
+    flags = mode or source("2.6")
     before, paths = lab.state(), {*Path().rglob("*")}
     for extra, answer, status, text in (
         ("--dry-run --yes", StringIO(), 0, "This was a dry run"),
@@ -150,10 +150,10 @@ def test_bad_input_is_rejected_before_any_machine_is_contacted(lab: Lab) -> None
     lab.init(members(1))
     for folder in ("two", "damaged"):
         Path(folder).mkdir()
-    for version in ("1.5", "1.6"):
+    for version in ("2.5", "2.6"):
         wheel = Path(source(version).split()[1])
         wheel.rename("two" / wheel)
-    Path("damaged/pyetcd_server-1.5-py3-none-any.whl").write_text("no archive")
+    Path("damaged/pyetcd_server-2.5-py3-none-any.whl").write_text("no archive")
     Path("notes.txt").write_text("no archive")
     with tarfile.open("other.tar.gz", "w:gz") as archive:
         archive.add("notes.txt")

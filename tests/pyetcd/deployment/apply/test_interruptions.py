@@ -41,7 +41,7 @@ def everywhere(lab: Lab, rule: Callable[..., bool]) -> Callable[[], bool]:
 
 def deploy(lab: Lab) -> Task:
     lab.init(members(1, 2, 3))
-    return Task(source("1.5"))
+    return Task(source("2.5"))
 
 
 def change_a_setting(lab: Lab) -> Task:
@@ -52,15 +52,15 @@ def change_a_setting(lab: Lab) -> Task:
 
 def upgrade(lab: Lab) -> Task:
     lab.deploy()
-    return Task(source("1.6"), everywhere(lab, lambda process: process.program.version == "1.6"))
+    return Task(source("2.6"), everywhere(lab, lambda process: process.program.version == "2.6"))
 
 
 def roll_back_a_partial_upgrade(lab: Lab) -> Task:
     lab.deploy()
     lab.world.host(2).has_ssh = False
-    lab.fail(source("1.6"))
+    lab.fail(source("2.6"))
     lab.world.host(2).has_ssh = True
-    return Task(source("1.5"), everywhere(lab, lambda process: process.program.version == "1.5"))
+    return Task(source("2.5"), everywhere(lab, lambda process: process.program.version == "2.5"))
 
 
 def add(lab: Lab) -> Task:
@@ -200,7 +200,7 @@ def adopt_a_cluster_of_release_1_4(lab: Lab) -> Task:
         del host.files[GENERATED]
         host.recorded_unit, host.last_run = b"the old unit", ""
         host.data = {host.variables["ETCD_DATA_DIR"]: host.own_data}
-        host.program, host.process = Program("", "1.4"), None
+        host.program, host.process = Program("", "2.4"), None
         host.start()
     lab.wait()
 
@@ -211,7 +211,7 @@ def adopt_a_cluster_of_release_1_4(lab: Lab) -> Task:
         ]
         return has_edits and hosts["10.0.0.1"].files[UNIT_PATH] != b"the old unit"
 
-    return Task(source("1.5"), is_done)
+    return Task(source("2.5"), is_done)
 
 
 TASKS = [

@@ -116,7 +116,7 @@ def test_member_without_its_data_volume_fails_the_run_until_the_record_is_delete
 def test_member_without_its_wal_volume_fails_the_run(lab: Lab) -> None:
     lab.init(members(1, 2, 3))
     lab.set("ETCD_WAL_DIR=/fast/wal")
-    lab.apply(source("1.5"))
+    lab.apply(source("2.5"))
     host = lab.world.host(2)
     host.reports = {"wal-directory": "/fast/wal\n/fast\nok"}
     lab.apply()

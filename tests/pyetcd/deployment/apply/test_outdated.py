@@ -23,7 +23,7 @@ CHANGES = {
     "ETCD_AUDIT_LOG: (not set) -> true": lambda lab: lab.set("ETCD_AUDIT_LOG="),
     "OTHER: (set) -> (not set)": lambda lab: lab.set("OTHER=hunter2", "secrets.env"),
     "overwrite root-password": lambda lab: (ADMIN / "root-password").write_text("hunter2\n"),
-    "replace pyetcd 1.6": lambda lab: lab.apply(f"{source('1.6')} --allow-downtime"),
+    "replace pyetcd 2.6": lambda lab: lab.apply(f"{source('2.6')} --allow-downtime"),
     "may have been customized": lambda lab: lab.set("# Customized", "../node1/pyetcd.service"),
     "that someone has supplied": lambda lab: company.issue(
         "cluster/node1/server", "a", ADMIN / "ca", "subjectAltName=IP:10.0.0.1", days=99
@@ -83,7 +83,7 @@ def test_copy_that_undoes_nothing_takes_over_with_changes_of_its_own(lab: Lab) -
     lab.load_folder(old)
     lab.init("rotate")
     lab.set("ETCD_MAX_WALS=7\nETCD_AUDIT_LOG=false")
-    lab.apply(f"--take-over --allow-downtime {source('1.6')}")
+    lab.apply(f"--take-over --allow-downtime {source('2.6')}")
     lab.check_converged()
 
 

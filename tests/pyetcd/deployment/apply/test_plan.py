@@ -60,7 +60,7 @@ class Situation:
             files = {"pyetcd.env": content, "generated.env": content, "release": b"1"}
             files["installed.sha256"] = f"{digest(b'')}  - {UNIT_PATH}".encode()
             digests = dict.fromkeys(paths, digest(b""))
-            self.installed[machine] = Installed(files, digests, "1.5", True, RUNNING)
+            self.installed[machine] = Installed(files, digests, "2.5", True, RUNNING)
 
     def change(self, word: str, **fields: object) -> Situation:
         (machine,) = machines(word)
@@ -359,7 +359,7 @@ def test_a_step_says_what_it_changes() -> None:
     situation.files |= {"pyetcd.service": b"new", "peer.pem": b"new"}
     assert situation.lines()[:2] == [
         "d (d.test): install pyetcd.tar.gz; set up the service; add the member to the cluster",
-        "b (b.test): replace the current build of 1.5 with pyetcd.tar.gz; change"
+        "b (b.test): replace the current build of 2.5 with pyetcd.tar.gz; change"
         " ETCD_SNAPSHOT_COUNT; update the member list, the systemd unit, the certificates; restart"
         " the member",
     ]

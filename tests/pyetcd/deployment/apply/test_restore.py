@@ -66,7 +66,7 @@ def test_the_trial_and_the_restore_get_exactly_the_flags_and_the_access_to_s3(
     for step, own in (("try_restore", passed.removesuffix(MOVE)), ("restore", passed)):
         expected = f"-- {cluster} --data-dir=restored/node1.etcd {own} s3://bucket".split()
         found = [word for word in lab.arguments[f"{step} node1"] if not word.startswith("TZ=")]
-        del found[3:5]  # The program and its job
+        del found[3]  # The job
         assert found == [*access, *expected]
 
 

@@ -69,9 +69,9 @@ def test_a_program_that_fails_its_checks_stops_no_member(lab: Lab) -> None:
     ("version", "setting", "problem"),
     [
         ("crashing", SETTING, "node2 has exited"),
-        ("1.6", CRASHING, "node2 has exited"),
+        ("2.6", CRASHING, "node2 has exited"),
         (
-            "1.6",
+            "2.6",
             HANGING,
             "node2 has not come up within the --timeout of 20 s.\n"
             "  https://10.0.0.2:2379: connection refused",
@@ -89,9 +89,9 @@ def test_a_member_that_does_not_come_back_gets_its_previous_program_and_settings
     assert "the journal of node2" in result.output
     assert "reverted, and the member is up again" in result.output
     assert restarted(result.events) == ["node2"]
-    assert (lab.world.host(2).files, lab.world.host(2).process.program.version) == (files, "1.5")
+    assert (lab.world.host(2).files, lab.world.host(2).process.program.version) == (files, "2.5")
     lab.set("ETCD_MAX_WALS=5")
-    recovers(lab, source("1.6"))
+    recovers(lab, source("2.6"))
 
 
 @pytest.mark.slow
@@ -180,7 +180,7 @@ def test_a_member_that_comes_up_in_another_cluster_is_reverted(
 def test_a_failure_of_the_first_start_shows_the_journal(lab: Lab) -> None:
     lab.init(members(1, 2, 3))
     assert "the journal of node1 (3 times)" in lab.fail(source("crashing")).output
-    recovers(lab, source("1.5"))
+    recovers(lab, source("2.5"))
 
 
 @pytest.mark.slow
@@ -332,7 +332,7 @@ def test_a_newcomer_is_removed_by_deleting_it_from_the_member_list(lab: Lab) -> 
 def test_a_removed_member_rejoins_without_its_old_data(lab: Lab, wal_dir: str, path: str) -> None:
     lab.init(members(1, 2, 3))
     lab.set(f"ETCD_WAL_DIR={wal_dir}")
-    lab.apply(source("1.5"))
+    lab.apply(source("2.5"))
     ((data_dir, old),) = lab.world.host(3).data.items()
     lab.init("remove node3")
     recovers(lab)
@@ -593,7 +593,7 @@ def test_a_cluster_that_has_lost_its_data_is_not_started_empty(lab: Lab) -> None
 def test_a_cluster_that_any_run_has_seen_serving_is_not_started_empty(lab: Lab, end: str) -> None:
     lab.init(members(1))
     lab.when("after confirm node1", interrupt)
-    lab.run(f"--yes {source('1.5')}")
+    lab.run(f"--yes {source('2.5')}")
     lab.init("renew")
     if end == "outage":
         lab.when("after confirm node1", lab.world.host(1).stop)
@@ -761,7 +761,7 @@ def test_an_uninstalled_cluster_starts_again_with_its_data(lab: Lab) -> None:
 def test_an_uninstall_removes_partial_installations_and_names_what_remains(lab: Lab) -> None:
     lab.deploy()
     lab.world.host(1).program = Program()
-    lab.world.hosts["10.0.0.2"] = Host(program=Program("", "1.5"))
+    lab.world.hosts["10.0.0.2"] = Host(program=Program("", "2.5"))
     lab.world.host(3).has_ssh = False
     result = lab.fail("--uninstall")
     assert result.events == ["uninstall node1", "uninstall node2"]
@@ -790,7 +790,7 @@ def test_a_folder_without_a_program_keeps_the_installed_one_for_backups_in_s3(la
 def test_an_unreachable_machine_is_named_and_caught_up_later(lab: Lab, is_new: bool) -> None:
     lab.init(members(1, 2, 3)) if is_new else lab.deploy()
     lab.world.host(3).has_ssh = False
-    result = lab.fail(source("1.6"))
+    result = lab.fail(source("2.6"))
     assert "No route to host" in result.output
     assert "pyetcd: cannot reach node3 (10.0.0.3)" in result.output
     assert sorted(restarted(result.events)) == ["node1", "node2"]
@@ -802,7 +802,7 @@ def test_an_unreachable_machine_is_named_and_caught_up_later(lab: Lab, is_new: b
 def test_a_new_cluster_forms_once_a_mistyped_address_is_corrected(lab: Lab) -> None:
     lab.init("node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.4")
     lab.power_off(4)
-    lab.fail(source("1.5"))
+    lab.fail(source("2.5"))
     lab.wait()
     lab.init("move node3=10.0.0.3")
     result = lab.apply()
@@ -815,7 +815,7 @@ def test_a_new_cluster_forms_once_a_mistyped_address_is_corrected(lab: Lab) -> N
 def test_a_member_that_waits_for_the_others_says_so(lab: Lab) -> None:
     lab.init(members(1, 2))
     lab.set(HANGING, "members/node2.env")
-    output = lab.fail(f"{source('1.5')} --timeout 20s").output
+    output = lab.fail(f"{source('2.5')} --timeout 20s").output
     assert output.count("node1: waiting for the other members") == 1
 
 
@@ -987,9 +987,9 @@ def test_a_machine_of_another_member_or_cluster_is_never_changed(
 def test_two_members_cannot_share_a_machine(lab: Lab) -> None:
     lab.init(members(1, 2))
     lab.world.hosts["10.0.0.2"] = lab.world.host(1)
-    assert "10.0.0.2 is another member's machine" in lab.refuse(source("1.5"))
+    assert "10.0.0.2 is another member's machine" in lab.refuse(source("2.5"))
     lab.erase(2)
-    recovers(lab, source("1.5"))
+    recovers(lab, source("2.5"))
 
 
 @pytest.mark.sampled
@@ -997,9 +997,9 @@ def test_two_members_cannot_share_a_machine(lab: Lab) -> None:
 def test_another_installation_is_neither_adopted_nor_replaced(lab: Lab, path: str) -> None:
     lab.init(members(1))
     lab.world.host(1).files = {path: b"ETCD_INITIAL_CLUSTER=node1=https://10.0.0.1:2380\n"}
-    assert f"10.0.0.1 has another installation of pyetcd ({path})" in lab.refuse(source("1.5"))
+    assert f"10.0.0.1 has another installation of pyetcd ({path})" in lab.refuse(source("2.5"))
     lab.erase(1)
-    recovers(lab, source("1.5"))
+    recovers(lab, source("2.5"))
 
 
 @pytest.mark.slow
@@ -1084,4 +1084,4 @@ def test_an_edited_unit_is_kept_and_a_broken_program_is_rebuilt(lab: Lab) -> Non
     host.program = Program(host.program.release, "")
     result = lab.apply()
     assert f"node2 keeps its edited {UNIT_PATH}" in result.output
-    assert (restarted(result.events), host.program.version) == (["node2"], "1.5")
+    assert (restarted(result.events), host.program.version) == (["node2"], "2.5")

@@ -59,7 +59,7 @@ def test_no_data_is_replaced_if_a_disk_has_filled_since_the_trial(lab: Lab) -> N
 @pytest.mark.slow
 def test_space_is_reserved_only_while_the_member_is_running(lab: Lab) -> None:
     lab.apply("--restore")
-    jobs = (json.loads(lab.arguments[f"{step} node1"][3]) for step in ("try_restore", "restore"))
+    jobs = (json.loads(lab.arguments[f"{step} node1"][2]) for step in ("try_restore", "restore"))
     assert [job["reserved"] for job in jobs] == [300 * MB + space.LOG_BYTES, 0]
 
 
@@ -69,7 +69,7 @@ def test_program_needs_spare_space_but_a_setting_does_not(lab: Lab) -> None:
     lab.set("ETCD_MAX_BACKUPS=5")
     lab.apply()
     lab.free_bytes["10.0.0.2"] = 300 * MB
-    result = lab.fail(source("1.6"))
+    result = lab.fail(source("2.6"))
     assert "10.0.0.2 lacks at least 34 MB in /var/lib" in result.output
     assert "prepare node2" not in result.events
     lab.free_bytes["10.0.0.2"] += 34 * MB
@@ -125,15 +125,15 @@ def test_no_data_is_replaced_if_temporary_space_runs_out_late(lab: Lab, monkeypa
 
 @pytest.mark.slow
 def test_all_wheels_must_fit_and_the_build_is_told_what_to_spare(lab: Lab, monkeypatch) -> None:
-    wheel = Path(source("1.6").split()[1]).read_bytes()
+    wheel = Path(source("2.6").split()[1]).read_bytes()
     Path("other-1-py3-none-any.whl").write_bytes(wheel)
-    Path(source("1.5").split()[1]).unlink()
+    Path(source("2.5").split()[1]).unlink()
     free = 2 * len(wheel) - 1
     use_disks(monkeypatch, lambda _, path: Usage(Path(path).name, free, 1, 1))
     assert "for the program's files" in lab.fail("--source .").output
     free += 1
     lab.check_step = Mock(wraps=lab.check_step)
-    lab.apply(source("1.6"))
+    lab.apply(source("2.6"))
     upload = next(call.args[-1] for call in lab.check_step.mock_calls if "prepare" in call.args)
     assert upload["member/reserved"] == b"wal %d\nsnap 4\npyetcd 2\n" % space.LOG_BYTES
 

@@ -94,10 +94,10 @@ def test_folder_has_all_that_the_machines_have(lab: Lab) -> None:
 def test_machines_without_their_source_keep_their_program(lab: Lab, kept) -> None:
     lab.deploy(1)
     old = lab.state()
-    lab.apply(f"{source('1.6')} --allow-downtime")
+    lab.apply(f"{source('2.6')} --allow-downtime")
     lab.world.sources = dict.fromkeys(lab.world.sources, kept)
     lab.load_folder(old)
-    assert "no installable copy of pyetcd 1.6" in rebuild(lab, has_folder=True)
+    assert "no installable copy of pyetcd 2.6" in rebuild(lab, has_folder=True)
     lab.check_idle()
 
 
@@ -110,7 +110,7 @@ def test_old_folder_keeps_its_keys_and_comments_but_revives_nothing(lab: Lab) ->
     for line in ("revoke app", "revoke admin", "move node3=10.0.0.4", "renew"):
         lab.init(line)
     lab.set("ETCD_MAX_WALS=8")
-    lab.apply(source("1.6"))
+    lab.apply(source("2.6"))
     lab.load_folder(old)
     assert "init rotate" not in rebuild(lab, has_folder=True)
     lab.check_idle()
@@ -188,7 +188,7 @@ def test_company_ca_is_replaced_but_other_cas_and_supplied_certificates_stay(lab
     server = company.issue(
         CLUSTER / "node1/server", "a", "other", "subjectAltName=IP:10.0.0.1", days=99
     )
-    lab.apply(source("1.5"))
+    lab.apply(source("2.5"))
     lost = read_client(ADMIN)
     assert "also trust CN=other, even after" in rebuild(lab)
     lab.check_idle()

@@ -31,7 +31,7 @@ def supply(number: int) -> bytes:
 def test_broken_program_does_not_choose_the_release(lab: Lab) -> None:
     lab.deploy()
     earlier = lab.world.host(1).program
-    lab.apply(source("1.6"))
+    lab.apply(source("2.6"))
     current, broken = program(), earlier._replace(version="")
     lab.world.host(1).program, lab.world.sources[broken] = broken, lab.world.sources[earlier]
     rebuild(lab)
@@ -226,6 +226,6 @@ def test_folder_has_the_balancers_of_the_preferred_member(lab: Lab) -> None:
 def test_machines_with_different_releases_disagree(lab: Lab) -> None:
     lab.deploy()
     earlier = lab.world.host(1).program
-    lab.apply(source("1.6"))
+    lab.apply(source("2.6"))
     lab.world.host(1).program = earlier
-    assert "the release\n    node1: 1.5" in refused(lab)
+    assert "the release\n    node1: 2.5" in refused(lab)

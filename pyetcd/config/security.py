@@ -14,9 +14,7 @@ from pyetcd.base.certificates.files import (
     TlsProtocol,
 )
 from pyetcd.base.parsers.urls import Urls, address, is_secure, is_unix
-from pyetcd.base.system import logs
 from pyetcd.config.command_line import ConfigError, Settings, parse_seconds
-from pyetcd.config.flags import FLAGS
 from raft.transport.network import HOST_OF_SOCKETS
 
 # The `--data-dir` value that makes a member keep its data only in memory
@@ -188,16 +186,6 @@ def _check_authorities(settings: Settings, files: TlsFiles) -> None:
         if prefix:
             raise ConfigError(line)
         settings.warn(line)
-    is_member = settings.flags is FLAGS
-    if files.trusted_ca_file and not files.names_users and is_member:
-        sender = "member" if prefix else "client"
-        settings.note(
-            logs.NOTICE,
-            f"--{prefix}trusted-ca-file refuses every {sender} without a certificate, as in etcd;"
-            f" pyetcd 1.0 accepted them. Give each {sender} a certificate from this CA, or remove"
-            f" the flag; set --{prefix}client-cert-auth to silence this warning",
-            logger="pyetcd.cli",
-        )
 
 
 def _note_plain_urls(settings: Settings, files: TlsFiles, urls: Urls) -> None:

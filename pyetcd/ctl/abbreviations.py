@@ -1,12 +1,12 @@
 """Decides which commands an abbreviation refers to, so that a new command never changes it.
 
-Among the commands of release 1.3, a shared prefix is ambiguous. A later command gets only the
+Among the original commands, a shared prefix is ambiguous. A later command gets only the
 prefixes that no command before it has, so the lists below never need to change.
 """
 
 from typing import Final
 
-# The commands of release 1.3 in both APIs, by the name of their group.
+# The original commands in both APIs, by the name of their group.
 _ORIGINAL: Final = {
     "pyetcdctl": (
         "alarm auth backup check cluster-health compaction completion cp defrag del diff doctor"

@@ -21,7 +21,7 @@ rotation.py      the stages in which the CAs are replaced
 sharing.py       keeps the secrets private and current while a team shares the folder
 conflicts.py     resolves git's merge conflicts in the files that the commands maintain
 git.py           reads earlier versions of those files
-adoption.py      recognizes the files that earlier releases have generated
+adoption.py      recognizes the generated files of folders without digests
 draft.py         collects changes to the folders, and knows which files have been edited
 journal.py       writes those changes, and completes them after a crash
 in_place.py      adapts a member's settings for `pyetcd start`, which runs it from its folder

@@ -1,7 +1,7 @@
-"""Tells the files that earlier releases have generated from edited ones.
+"""Tells generated files from edited ones where no digest is recorded.
 
-Release 1.4 recorded no digests. Release 1.5 did so only in the administrator's folder, which may
-since have been replaced with another copy.
+Old machines have no digests, and the administrator's folder may lack them too, or may have been
+replaced with another copy.
 """
 
 import re
@@ -59,7 +59,7 @@ def record_files(draft: Draft, admin: Path, members: list[Path], clients: list[P
         elif path.name in (SETTINGS, GENERATED_SETTINGS):
             is_generated = content == copy
         elif path.name == ROOT_PASSWORD:
-            # In a folder of release 1.5, nothing tells an edit from an earlier password.
+            # With a copy of the settings, nothing tells an edit from an earlier password.
             is_generated = copy is not None or content == draft.read(admin / path.name)
         elif path.name in (client_folder.CA, "peer-ca.pem"):
             is_generated = content == draft.read(admin / path.name) or _is_first_ca(draft, path)

@@ -62,7 +62,7 @@ class Record:
 class State:
     """What the commands remember between runs. Nobody is meant to edit it.
 
-    Earlier releases refuse a file with other fields, so new facts belong in history.py.
+    A file with other fields is refused, also after a rollback, so new facts belong in history.py.
     """
 
     # Identifies the cluster on its machines, and stays the same when the CAs are rotated
@@ -79,11 +79,11 @@ class State:
     has_served: bool = False
     # Whether only some of the members may have the restored data
     is_restoring: bool = False
-    # Earlier releases replace any certificate that is not its holder's last one here.
+    # The last record of each holder is its current certificate.
     certificates: list[Record] = field(default_factory=list)
     # Until which day each CA may have issued certificates that are not recorded, by its subject
     gaps: dict[str, str] = field(default_factory=dict)
-    # Saved only if true. Release 1.5, which would drop those settings, then refuses the folder.
+    # Saved only if true
     has_secret_settings: bool = False
 
 

@@ -296,8 +296,8 @@ class ClusterFolder:
         )
         if not records:
             raise InitError(
-                f"no certificate of {folder.name} is recorded, because an earlier release has"
-                f" issued it. If you have a copy, put it in {folder / client_folder.CERTIFICATE},"
+                f"no certificate of {folder.name} is recorded, because the folder is older than"
+                f" its records. If you have a copy, put it in {folder / client_folder.CERTIFICATE},"
                 " and run this again. Otherwise, only a CA rotation helps: pyetcd init rotate"
             )
         if is_client:
@@ -439,7 +439,7 @@ class ClusterFolder:
         # This covers every way in which a member can leave a machine, also an edit of the list.
         credentials.ledger.revoke(lambda holder: "=" in holder and holder not in holders.values())
         credentials.update_lists(holders)
-        # An earlier release did not set the variables, and a restart has to wait for a reason.
+        # Old folders lack the variables, and a restart has to wait for a reason.
         if any(crl.entries for crl in credentials.lists.values()):
             self.settings.require(settings.CRL_VARIABLES, "reject revoked certificates")
 

@@ -3,8 +3,8 @@
 The file has one JSON object per line. Lines are only ever added, and their order does not matter,
 so git merges two versions by keeping the lines of both.
 
-Releases 1.5 and 1.6 know only the state file, which therefore repeats these facts. What they add
-there is imported, also from the parents of each merge, in case someone has kept only one side.
+The state file repeats these facts, and is the only record in old folders and commits. What it adds
+is imported, also from the parents of each merge, in case someone has kept only one side.
 """
 
 import json

@@ -52,7 +52,7 @@ def describe_gap(cluster: ClusterFolder) -> Iterator[str]:
     credentials = cluster.credentials
     if day := credentials.ledger.gap([*credentials.ca.trusted, *credentials.peer_ca.trusted]):
         yield f"\nWarning: certificates that were replaced or deleted up to {day} may not be"
-        yield "recorded, because an earlier release or another copy of this folder has issued them."
+        yield "recorded, because they predate the records or come from another copy of this folder."
         yield "Only a CA rotation locks those out: pyetcd init rotate"
     if problem := credentials.ledger.committed.problem:
         yield "\nWarning: certificates from reverted commits may be missing here, and stay valid."

@@ -52,7 +52,7 @@ class Ledger:
         """Complete the state with what other copies have done, given the current holders."""
         history, state = self._history, self._state
         for record in history.import_states(state, self._path.parent):
-            # A rebase hides what an earlier release knew, but only a listed holder was readmitted.
+            # A rebase hides what an old state file knew, but only a listed holder was readmitted.
             if record.holder not in listed:
                 history.origins[record].after.clear()
         for former in self.committed.states:

@@ -93,7 +93,7 @@ class MemberSettings:
         """
         if self._in_use is None:
             self._in_use = {*self._draft.state.digests.get(_IN_USE, "").split()}
-            # Earlier releases recorded them only in the members' folders, which may be deleted.
+            # Old folders have them only in the members' folders, which may be deleted.
             for machine in [] if self._in_use else self.machines:
                 path, copy = self._generated_files(machine)
                 found, wanted = self._read(copy) or self._read(path), self.variables(machine)

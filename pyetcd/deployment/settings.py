@@ -75,7 +75,7 @@ def shared_variables(machines: list[Machine], token: str, backup_dir: str) -> Va
 
 
 def _original_variables(machines: list[Machine], token: str, backup_dir: str) -> Variables:
-    """Return the shared settings as release 1.4 wrote them."""
+    """Return the shared settings of old folders, which kept no copy of them."""
     return {
         MEMBER_LIST: member_list(machines),
         TOKEN: token,
@@ -191,7 +191,7 @@ def edits(
 ) -> Variables:
     """Return what someone has changed in a file, and `wanted` lacks. A deletion has the value "".
 
-    `generated` is the file before the edits, or None if release 1.4 wrote it, which kept no copy.
+    `generated` is the file before the edits, or None if an old machine kept no copy.
     """
     if generated is None:
         generated = _original_variables([], wanted.get(TOKEN, ""), DEFAULT_BACKUP_DIR)

@@ -1,7 +1,7 @@
 """Tells whether writes have stopped because of full disks, which leave reads unaffected.
 
 Heartbeats tell a follower that writes have stopped, but not why. It therefore fetches the leader's
-report, which earlier releases also serve.
+report.
 """
 
 import logging

@@ -40,7 +40,7 @@ class Program:
     def __init__(self, interpreter: str = sys.executable, module: str = __file__) -> None:
         # A bundled program has no such files, so it cannot lose them.
         self._paths = [path for path in (interpreter, module) if path and os.path.exists(path)]
-        # Only the name counts, such as python3.11, because links may move to a newer release.
+        # Only the name counts, such as python3.15, because a patch may move the links.
         self._names = [_real_name(path) for path in self._paths]
 
     def restart_problem(self) -> str:

@@ -79,6 +79,6 @@ def saved_ports() -> Ports | None:
     try:
         return Ports(int(_PORT_FILE.read_text()))
     except FileNotFoundError:
-        return None  # Release 1.7 did not write the file.
+        return None  # The file is absent in old directories.
     except ValueError:
         raise PlaygroundError(f"{_PORT_FILE} must contain the client port of {NAMES[0]}") from None

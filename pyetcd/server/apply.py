@@ -418,7 +418,7 @@ class Applier:
         self.cluster.check_command_version(version, besides=besides)
 
     def can_carry(self, user: str) -> bool:
-        """Return whether a command may name this user, which release 1.0 does not understand.
+        """Return whether a command may name this user, which requires `USERS_VERSION`.
 
         A moved cluster may have to compact before all its members have published their versions.
         Without its user, that compaction would cancel idle watches, so it assumes that the unknown

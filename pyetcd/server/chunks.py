@@ -1,8 +1,7 @@
 """Splits snapshot chunks that are too large for one frame of the snapshot file.
 
 An example is the single chunk that holds all leases. A split chunk is written as a marker with the
-number of parts, followed by the parts. Chunks that fit are left unchanged, so earlier releases can
-still read a snapshot that has no oversized chunks.
+number of parts, followed by the parts. Chunks that fit are left unchanged.
 """
 
 from collections.abc import Iterable, Iterator

@@ -163,7 +163,7 @@ class RaiseRevisions(NamedTuple):
 
 
 class StartBranch(NamedTuple):
-    """Release 1.4's form of `RaiseRevisions`, which always asks for the clock's floor."""
+    """The form of `RaiseRevisions` in old logs, which always asks for the clock's floor."""
 
     # The proposer's Unix time in nanoseconds, which sets the floor
     clock: int

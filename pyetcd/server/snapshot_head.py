@@ -11,7 +11,7 @@ from raft import CorruptRecord, UnknownFormat
 # snapshots during an upgrade and after a rollback, so a newer format is written only once the
 # feature that needs it is in use.
 SNAPSHOT_FORMAT = "pyetcd/6"
-# This format adds each revision's time and user, which earlier releases would treat as corruption.
+# This format adds each revision's time and user.
 DATED_FORMAT = "pyetcd/7"
 # This format adds a `UsedFeature` to the header. The feature's version determines which releases
 # can read the snapshot.
@@ -25,8 +25,6 @@ def encode_head(cluster: Membership) -> bytes:
     name = SNAPSHOT_FORMAT if cluster.command_version < USERS_VERSION else DATED_FORMAT
     fields: list[object] = [name, cluster.encode()]
     if cluster.used_feature is not None:
-        # Nest the feature inside the second field, because release 1.2 would report a third field
-        # as corruption rather than as a newer format.
         fields = [FEATURE_FORMAT, [cluster.used_feature, cluster.encode()]]
     head: bytes = msgpack.packb(fields, unicode_errors=_UNICODE)
     return head

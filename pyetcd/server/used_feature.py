@@ -6,7 +6,7 @@ command is applied, the previous release can still read the log and the snapshot
 
 from typing import Final, NamedTuple
 
-# The highest command version whose use is not recorded, because release 1.2 did not track it.
+# The highest command version whose use is not recorded.
 # Versions up to this one count as used once all members understand them.
 UNRECORDED_VERSION: Final = 3
 
@@ -15,7 +15,7 @@ class UsedFeature(NamedTuple):
     """The first log entry with the highest command version so far."""
 
     version: int
-    # The command's name, stored so that older releases can report a command they do not know
+    # The command's name, stored so that a member can report a command that it does not know
     command: str
     raft_index: int
 

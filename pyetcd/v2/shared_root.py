@@ -1,7 +1,7 @@
 """The v2 API's root user in a cluster that has one root password for both APIs.
 
 Hashes are salted, so the two users have equal hashes only if one was copied from the other. That is
-the only record of a shared password, which keeps the data readable by earlier releases.
+the only record of a shared password.
 """
 
 from typing import Final

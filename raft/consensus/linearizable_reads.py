@@ -35,7 +35,6 @@ def is_confirmed_by_request(configuration: Configuration, own_id: int, requester
     - A delayed or repeated request says nothing about later reads, but it only confirms those
       that had begun when it was first sent. Contexts are never reused, and a request never counts
       towards anyone else's reads.
-    - Older releases send the same request under the same rules, and accept the same response.
     """
     return requester != own_id and has_quorum(configuration, (own_id, requester))
 

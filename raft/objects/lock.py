@@ -65,7 +65,7 @@ class Lock(Handle[S_co]):
 
     Tokens need 64 bits. They keep increasing after a restore or `force_new_cluster`, because
     they then continue from the wall-clock time in microseconds. This works only if the clock is
-    roughly correct and no server running release 1.1 acquires locks.
+    roughly correct.
     """
 
     _kind = "lock"

@@ -87,7 +87,7 @@ def lock_storage(
 ) -> AbstractContextManager[object]:
     """Lock the directories, so that no server can start.
 
-    Set `any_format` to skip the format check for files known to be from an earlier release. Raises
+    Set `any_format` to skip the format check for files known to have an old format. Raises
     RaftError if that check fails or the directories are in use, and OSError if I/O fails.
     """
     return lock_directories(DiskFiles(), config, any_format=any_format)

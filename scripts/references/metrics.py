@@ -11,7 +11,7 @@ from urllib.request import ProxyHandler, build_opener
 from prometheus_client import ProcessCollector
 
 from pyetcd.base.scheduler import Steps
-from pyetcd.monitoring import exposition
+from pyetcd.monitoring import prometheus
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.monitoring.metric import Collect, Histogram, Metric
 from pyetcd.proxy.metrics import Counts, proxy_metrics
@@ -84,7 +84,7 @@ def _collect() -> list[Metric | Histogram]:
         return b""
 
     logging.disable(logging.WARNING)
-    with TemporaryDirectory() as directory, patch.object(exposition, "exposition", record):
+    with TemporaryDirectory() as directory, patch.object(prometheus, "exposition", record):
         audit = "--audit-log", f"--audit-log-output={directory}"
         with Server(*audit, f"--backup-dir={directory}", "--initial-cluster-state=auto") as member:
             build_opener(ProxyHandler({})).open(f"{member.url}/metrics").close()

@@ -7,7 +7,6 @@ import sys
 import pytest
 
 from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
-from scripts.harness.releases import RELEASES, extract, interpreter
 
 pytestmark = [
     pytest.mark.slow,
@@ -82,11 +81,6 @@ def test_member_with_the_lost_writes_stops_and_can_recover_them(tmp_path, harm):
             assert intact.wait_exit() == 1
             assert KEEP in intact.log.splitlines()[-1]
             assert "Choose between two histories" in intact.log.splitlines()[-1]
-        if sources := extract(RELEASES["1.10.0"]):
-            intact.command = [*interpreter(sources), "-m", "pyetcd"]
-            intact.start()
-            assert intact.wait_exit() == 1
-            intact.command = cluster.command
         assert not (intact.data_dir / "set-aside").exists()
         doctor = [sys.executable, "-m", "pyetcd.ctl", "doctor", intact.data_dir]
         assert KEEP in subprocess.run(doctor, capture_output=True, text=True).stdout

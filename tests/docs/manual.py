@@ -15,6 +15,8 @@ CLUSTER = manual_page("by-hand.md").partition("\n## Run as a systemd service")[0
 SERVER = "```sh\n# In terminal member:\npyetcd\n```\n```sh\npyetcdctl health --wait\n```\n"
 # The section of testing.md whose examples need an application and a pytest.ini
 WITH_SETTINGS = re.compile(r"(?ms)^## Test an application with settings.*?(?=^## )")
+# The section of a page whose examples need certificates
+SECURE = re.compile(r"^### Connect to a secure cluster\n.*?(?=^#+ |\Z)", re.MULTILINE | re.DOTALL)
 
 
 def sections(page: str) -> dict[str, str]:

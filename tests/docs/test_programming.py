@@ -18,13 +18,12 @@ from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import Reader, blocks, manual_page
 from scripts.harness.processes import OTHER_SERVER
-from tests.docs.manual import LOCAL_CLUSTER, ROOT, SERVER, WITH_SETTINGS, shell
+from tests.docs.manual import LOCAL_CLUSTER, ROOT, SECURE, SERVER, WITH_SETTINGS, shell
 from tests.raft.server.certificates import issue
 
 pytestmark = pytest.mark.timeout(240)
 
 RAFT_LIBRARY = (ROOT / "raft" / "README.md").read_text()
-SECURE = re.compile(r"^### Connect to a secure cluster\n.*?(?=^#+ |\Z)", re.MULTILINE | re.DOTALL)
 
 
 def split_page(name: str) -> tuple[str, str]:

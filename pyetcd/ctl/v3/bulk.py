@@ -15,9 +15,10 @@ from pyetcd.ctl.signals import deferred_signals
 from pyetcd.ctl.v3.arguments import selected
 from pyetcd.ctl.v3.connection import ClusterClient, failure
 from pyetcd.ctl.v3.differences import value_diff
+from pyetcd.ctl.v3.moment import lacks_method
 from pyetcd.ctl.v3.output import counted, header_of, key_text, quoted, text
 from pyetcd.ctl.v3.transactions import MAX_BYTES, change, count_deleted
-from pyetcd.ctl.v3.undo import lacks_undo, undo_command
+from pyetcd.ctl.v3.undo import undo_command
 from pyetcd.protocol.messages import rpc
 from pyetcd.protocol.messages.history import RevertRequest, RevertResponse
 from pyetcd.protocol.messages.kv import KeyValue
@@ -159,7 +160,7 @@ async def _write(
             count = counted(total) if done == total else f"only {done} of {counted(total)}"
             click.echo(f"in total, {verb} {count} {where}", err=True)
             undo = _undo(cluster.settings, scopes, revisions) if has_undo else other_undo(revisions)
-            advice = f"to undo this: {undo}" if undo else "no undo: that requires pyetcd 1.2"
+            advice = f"to undo this: {undo}" if undo else "no undo: that requires pyetcd"
             click.echo(advice, err=True)
     return Applied(revisions, undo)
 
@@ -205,11 +206,11 @@ def _size(put: rpc.PutRequest) -> int:
 
 
 async def _has_undo(cluster: ClusterClient, key: bytes, revision: int) -> bool:
-    """Return whether the server supports `revert --only`, which etcd and older releases lack."""
+    """Return whether the server supports `revert --only`, which etcd lacks."""
     try:
         await cluster.call(RevertRequest(key, dry_run=True, only=[revision]), RevertResponse)
     except (ClientError, TimeoutError) as error:
-        return not (isinstance(error, Refused | NotEtcd) and lacks_undo(error))
+        return not (isinstance(error, Refused | NotEtcd) and lacks_method(error))
     return True
 
 

@@ -20,7 +20,7 @@ from pyetcd.ctl.v3.moment import EXAMPLES, NO_PAST, find_revision, not_offered
 from pyetcd.ctl.v3.neighbors import neighbor_ranges, warn_about
 from pyetcd.ctl.v3.output import counted, header_of, key_text, quoted, show
 from pyetcd.ctl.v3.transactions import read_each
-from pyetcd.ctl.v3.undo import lacks_undo, parse_revisions, undo_command
+from pyetcd.ctl.v3.undo import parse_revisions, undo_command
 from pyetcd.protocol.messages.history import (
     ChangesRequest,
     ChangesResponse,
@@ -94,11 +94,6 @@ async def revert(
             await _check_neighbors(cluster, encoded(name), request)
         answer = await cluster.call(request, RevertResponse)
     except (Refused, NotEtcd) as error:
-        if request.only and lacks_undo(error):
-            hint = "--to without --only works, but also reverses all later changes of these keys"
-            raise failure(
-                "--only requires pyetcd 1.2 or later on all members", hint=hint
-            ) from error
         raise not_offered(error, *NO_PAST) from error
     diffs = await _diffs(cluster, request, answer) if with_diff else {}
     show(cluster.settings, answer, _reverted(answer, request, name, cluster.settings, diffs))

@@ -25,7 +25,7 @@ def ask_members(
     """Fetch `path` from each endpoint. Return the pages that have `field` and the errors, by URL.
 
     The error is NotEtcd if an endpoint lacks the page. If no page satisfies `is_enough`, the rest
-    of the cluster is queried too, in case the given endpoints are partitioned or on an old release.
+    of the cluster is queried too, in case the given endpoints are partitioned.
     """
     found = _ask_all(settings, find(settings)[0], path, field)
     pages = {url: result for url, result in found.items() if isinstance(result, dict)}

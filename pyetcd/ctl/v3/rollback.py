@@ -15,9 +15,7 @@ from pyetcd.ctl.v3.public_pages import Page, ask_members
 # The exit codes follow the same convention as those of the `health` command.
 _EXIT_CODES: Final = {"possible": 0, "impossible": 2}
 _UNKNOWN: Final = 3
-_NO_RECORD: Final = (
-    "keeps no record, which requires pyetcd 1.3 or later (for etcd, use `downgrade validate`)"
-)
+_NO_RECORD: Final = "keeps no record (for etcd, use `downgrade validate`)"
 
 
 @click.command("status", cls=GoCommand)

@@ -11,14 +11,13 @@ from typing import Final
 
 from pyetcd.base.parsers.folder import as_folder
 from pyetcd.client import client_folder
-from pyetcd.client.errors import BadSetting, NotEtcd, Refused
+from pyetcd.client.errors import BadSetting
 from pyetcd.client.settings import ConnectionSettings
 from pyetcd.ctl.settings import Settings
 from pyetcd.ctl.shell import key_command, quote
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.connection import bad_arguments
-from pyetcd.ctl.v3.moment import lacks_method
-from pyetcd.protocol.messages.history import MAX_UNDONE_REVISIONS, NO_REVISION
+from pyetcd.protocol.messages.history import MAX_UNDONE_REVISIONS
 
 _RANGE: Final = re.compile(r" *([1-9][0-9]{,17})(?:-([1-9][0-9]{,17}))? *")
 # Matches credentials in a list of endpoints, where the scheme is optional.
@@ -51,11 +50,6 @@ def reimport_command(
         f"{program} get --prefix --rev={min(revisions) - 1} -w json -- {name}"
         f" | {program} import - --strip-prefix={name} --prefix={name} --prune"
     )
-
-
-def lacks_undo(error: Refused | NotEtcd) -> bool:
-    """Return whether a revert request failed because the server lacks support for `--only`."""
-    return lacks_method(error) or NO_REVISION in str(error)
 
 
 def _program(settings: Settings) -> tuple[str, Settings]:

@@ -48,15 +48,14 @@ def combine(verdicts: Mapping[str, Page], conflicts: Sequence[Conflict]) -> Page
     return combined
 
 
-def _credibility(verdict: Page) -> tuple[bool, bool, bool, int]:
+def _credibility(verdict: Page) -> tuple[bool, bool, int]:
     """Return a sort key that is highest for the most credible verdict.
 
-    First prefer verdicts from members that see a leader. Then prefer those with a `writable` field,
-    because the rest come from release 1.2, which overlooks hung disks. Finally, prefer the lowest
-    failure tolerance that is not negative (a negative one means that there is no quorum).
+    First prefer verdicts from members that see a leader. Then prefer the lowest failure tolerance
+    that is not negative (a negative one means that there is no quorum).
     """
     tolerance = verdict["failure_tolerance"]
-    return sees_leader(verdict), "writable" in verdict, tolerance >= 0, -tolerance
+    return sees_leader(verdict), tolerance >= 0, -tolerance
 
 
 def _is_isolated(verdict: Page, best: Page) -> bool:

@@ -81,7 +81,7 @@ def watch(
     ETCD_WATCH_KEY and ETCD_WATCH_VALUE.
     """
     # Like etcdctl, reconnect silently.
-    with without_warnings("pyetcd.client.v3.gateway"):
+    with without_warnings("pyetcd.client.outage"):
         if interactive:
             with_cluster(settings, _interactive, needs_loop=True)
             return

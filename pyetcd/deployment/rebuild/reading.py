@@ -29,7 +29,7 @@ from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.revocation import read_entries
 from pyetcd.deployment.settings import Variables
 
-# Where install.sh keeps the files that it has installed the program from, since release 1.9
+# Where install.sh keeps the files that it has installed the program from
 _SOURCE: Final = "/opt/pyetcd/source"
 # Excludes hidden files, and names that would lead out of a directory on any system
 _FILE_NAME: Final = re.compile(r"(?!\.)[^\\:\x00-\x1f]+")

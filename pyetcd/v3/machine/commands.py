@@ -8,8 +8,7 @@ from typing import Final, NamedTuple
 
 from pyetcd.server.commands import AUTOMATIC_USER
 
-# The user of a `Compact` that no client has requested. Earlier releases ignore that user, whereas
-# they would reject a new field or command.
+# The user of a `Compact` that no client has requested.
 AUTOMATIC: Final = AUTOMATIC_USER
 
 

@@ -13,7 +13,7 @@
              the state of the v2 API. etcd and its tools ignore this bucket.
     pyetcdDeletions
              after an automatic compaction, keyed by position: the compacted revision (8 bytes),
-             then the records of `deletion_records.py`. Releases up to 1.8 ignore it too.
+             then the records of `deletion_records.py`. It is absent in old files.
 
 Numbers in keys are big-endian.
 """
@@ -217,7 +217,7 @@ def _key_rows(passes: Iterator[Iterable[list[Version]]]) -> Iterator[Row]:
 
 def _extra_rows(extra: Extra, captures: Iterator[Iterable[bytes]]) -> Iterator[Row]:
     """Return the rows of the `pyetcd` bucket, consuming the next v2 capture."""
-    # Skip empty chunks, which earlier releases cannot read.
+    # The format has no empty rows.
     return numbered_rows(chain([msgpack.packb(extra)], filter(None, next(captures))))
 
 

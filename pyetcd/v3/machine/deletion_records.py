@@ -5,8 +5,7 @@ The summary consists of two msgpack records:
     ["times", [], [["deletions", first_revision, [[first, last, deleted_at], ...]]]]
     ["times", [], [["details", recreated_at, [[written_at, keys], ...]]]]
 
-Releases up to 1.8 know only the first, and those up to 1.4 know neither. They take an unknown one
-for the list of users in `RevisionTimes`, which they overwrite before they use it.
+Old snapshots have only the first, or neither.
 """
 
 from collections.abc import Iterator

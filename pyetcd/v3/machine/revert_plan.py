@@ -1,8 +1,8 @@
 """Plans a revert so that it never removes the only copy of a renamed value.
 
 The `Revert` and `Undo` commands treat each key independently, so they delete a renamed key's new
-name even if they cannot restore the old one. This behavior cannot change, because members running
-earlier releases must compute the same result. So if a command would lose a value, the plan is
+name even if they cannot restore the old one. This behavior cannot change, because the commands in
+stored logs must keep their effect. So if a command would lose a value, the plan is
 executed as an ordinary transaction instead.
 """
 

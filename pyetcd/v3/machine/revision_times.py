@@ -130,7 +130,7 @@ class RevisionTimes:
             self._places = {user: place for place, user in enumerate(self._users)}
 
     def drop_sampled_times(self, compact_revision: int) -> None:
-        """Drop old timestamps if they came from a release 1.1 snapshot, which stores only a sample.
+        """Drop old timestamps if they came from an old snapshot that stores only a sample.
 
         A sample is recognizable only by its size, which always exceeds `MAX_OLD_TIMES`.
         """
@@ -226,7 +226,6 @@ class RevisionTimes:
         chunks = _encode(("times", clocks, self._users.copy()), runs)
         if not self._seconds.earlier:
             return chunks
-        # Releases up to 1.3 take this for a list of users, which the next chunk then overwrites.
         earlier = "earlier", self._seconds.earlier, self._writers.earlier
         return chain([msgpack.packb(("times", (), (earlier,)))], chunks)
 

@@ -159,7 +159,7 @@ class V3State:
     def start_branch(self, revision: int, now: int, clock: int) -> None:
         store = self.store
         if store.revision > store.compact_revision:
-            # A leader of an older release may have expired leases since the restore.
+            # In old logs, leases may have expired since the restore.
             revision = max(revision, store.revision + 1)
         store.skip_to(revision)
         self.revision_times.start_branch(now, clock, revision)

@@ -19,7 +19,7 @@ from pyetcd.v3.machine.state import V3State
 log = logging.getLogger(__name__)
 
 # How long space must be free before the leader clears the alarm. It exceeds the interval at which a
-# member that is short of memory renews the alarm, which is 4 s in release 1.3.
+# member that is short of memory renews the alarm.
 CHECK_SECONDS: Final = 10.0
 
 

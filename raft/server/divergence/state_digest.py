@@ -4,7 +4,7 @@ Equal states can serialize to different bytes: sets iterate in a different order
 pickle depends on which objects are shared, and gzip stores a timestamp. Chunks in a common format
 are therefore decompressed and decoded before hashing. Other chunks are treated as raw bytes.
 
-Servers of earlier releases compare the same digests, so their algorithms must not change.
+The digests are stored in the log and compared during upgrades, so their algorithms must not change.
 """
 
 import zlib
@@ -32,7 +32,7 @@ _TABLES: Final = [
 
 
 class StateDigests(NamedTuple):
-    """The digests of one state. Servers running release 1.2 compute only the first three."""
+    """The digests of one state. Old log entries have only the first three."""
 
     # A digest that ignores only the order of set elements and dictionary keys.
     ordered: int

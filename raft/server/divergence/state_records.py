@@ -10,7 +10,7 @@ A whole chunk cannot always be hashed this way, because it can be either of two 
 
 This is a heuristic: "12" and "21" could be the same set joined in two orders, and `[1, ["a"]]`
 could be a worker with its jobs or the first batch of a set. A difference is therefore reported, but
-never stops a server. Release 1.3 compares the same digest, so the algorithm must not change.
+never stops a server. The digest is stored in the log, so the algorithm must not change.
 """
 
 import re

@@ -4,9 +4,7 @@
 each other. The leader records the lowest of these versions in the log, so each command has the same
 `Context.version` on all servers, even when it is replayed after a restart.
 
-The cluster's version is 0 until one has been recorded. While it is 0, a peer may be running a
-release before 1.1, so servers propose nothing that such a peer would misinterpret. Once a version
-has been recorded, they reject connections from those releases.
+The cluster's version is 0 until all servers have connected and one has been recorded.
 """
 
 import asyncio
@@ -57,7 +55,7 @@ class Versions:
             self._timer.cancel()
 
     def _find(self, server_id: int) -> int:
-        """Return the version that a server understands, or 0 if its release may predate 1.1."""
+        """Return the version that a server understands, or 0 if it has not connected."""
         if server_id == self._node.core.server_id:
             return self._own_version
         return self._transport.command_version(server_id)

@@ -16,7 +16,7 @@ from raft.types import Entry
 KEY_BYTES: Final = 16
 # Marks an entry that holds a part. Commands have random keys, so none is mistaken for a part.
 PART_KEY: Final = b"raft.Server:part"
-# Marks an entry that requires `Release.CURRENT`. A server on an earlier release stops at the entry.
+# Marks an entry that has no effect. Release 1.11 proposes one, and waits for it.
 RELEASE_KEY: Final = b"raft.Server:rel3"
 PART_BYTES: Final = 2 * 1024 * 1024
 # How long the parts of an incomplete command are kept, in nanoseconds of cluster time. A server
@@ -34,7 +34,7 @@ def divide(command: bytes, command_id: bytes) -> Iterator[tuple[bytes, bool]]:
 
 
 def find_key(data: bytes) -> bytes:
-    if data.startswith((PART_KEY, RELEASE_KEY)):
+    if data.startswith(PART_KEY):
         return data[len(PART_KEY) : len(PART_KEY) + KEY_BYTES]
     return data[:KEY_BYTES]
 

@@ -3,7 +3,7 @@
 from typing import Final
 
 from scripts.harness.building import run, stage
-from scripts.harness.releases import RELEASES, ROOT
+from scripts.harness.releases import PREVIOUS, RELEASES, ROOT
 from tests.deploy.containers.images import build_commit, build_image, private_builder
 from tests.deploy.containers.systems import CACHE, TOOLS, build_tools
 
@@ -11,7 +11,7 @@ ARCHIVE: Final = CACHE / "kubernetes-images.tar"
 # The name in the manual
 IMAGE: Final = "registry.example.com/pyetcd:TAG"
 OLD_IMAGE: Final = "registry.example.com/pyetcd:1.8.0"
-OLD_COMMIT: Final = RELEASES["1.8.0"]
+OLD_COMMIT: Final = RELEASES[PREVIOUS]
 
 _PAUSE_IMAGE: Final = "registry.example.com/pause:1"
 _PAUSE: Final = 'FROM scratch\nCOPY catatonit /\nENTRYPOINT ["/catatonit", "-P"]'

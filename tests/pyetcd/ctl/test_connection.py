@@ -351,6 +351,8 @@ async def test_tls_flags_apply_to_the_default_endpoints(
     ctl: Ctl, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...], scheme: str
 ) -> None:
     monkeypatch.setattr("pyetcd.ctl.v2.connection.DEFAULT_ENDPOINTS", ("http://127.0.0.1:1",))
-    monkeypatch.setattr("pyetcd.client.tls.tls_context", lambda **_: ssl.create_default_context())
+    monkeypatch.setattr(
+        "pyetcd.client.settings.tls_context", lambda **_: ssl.create_default_context()
+    )
     outcome = await ctl("--debug", *flags, "cluster-health")
     assert f"{scheme}://127.0.0.1:1" in outcome.err + outcome.out

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from pyetcd.backup.archive.catalog import History
-from pyetcd.backup.archive.choice import replaced
 from pyetcd.backup.archive.choice.descent import Contents, Writes
 from pyetcd.backup.archive.choice.replaced import RULES_OUT_ANOTHER, Deletion, Plan
 from pyetcd.base.parsers.moment import show_moment
@@ -39,7 +38,7 @@ def test_every_selected_branch_is_listed_and_deleted_only_on_request(
         unreadable = dict.fromkeys(history[0].history_id for history in BRANCHES)
         return Plan(BRANCHES[4], deletions, kept, unreadable)
 
-    monkeypatch.setattr(replaced, "plan_deletions", plan)
+    monkeypatch.setattr("pyetcd.ctl.prune.plan_deletions", plan)
     kept = [(BRANCHES[2], "it may be running"), (BRANCHES[3], RULES_OUT_ANOTHER)]
     files = [tmp_path / saved.name.file for history in BRANCHES for saved in history]
     for file in files:
@@ -79,7 +78,7 @@ def test_listing_shows_the_writes_that_would_be_lost(tmp_path, monkeypatch, fork
         current[0].history_id: Contents(8, 9, RevisionTimes(), None),
     }
     plan = Plan(current, [Deletion(old, {}, [])], [], contents)
-    monkeypatch.setattr(replaced, "plan_deletions", lambda *_: plan)
+    monkeypatch.setattr("pyetcd.ctl.prune.plan_deletions", lambda *_: plan)
     assert ctl("snapshot", "prune", tmp_path).err.splitlines()[:3] == [
         "  keys: 8, revision: 9",
         "  keys: 5, revision: 6",

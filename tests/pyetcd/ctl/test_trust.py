@@ -165,7 +165,7 @@ def test_default_endpoint_gets_the_flags_too(etcd, monkeypatch, capsys, line, ex
 def test_failed_discovery_does_not_fall_back_to_other_endpoints(etcd, monkeypatch):
     monkeypatch.delenv("ETCDCTL_API")
     monkeypatch.setattr(
-        "pyetcd.client.v2.discover", mock.Mock(side_effect=BadSetting("no records"))
+        "pyetcd.client.settings.discover", mock.Mock(side_effect=BadSetting("no records"))
     )
     flags = [f"--endpoints={etcd.url}", "--discovery-srv=example.invalid"]
     assert [run([*flags, verb, "k", "v"]) for verb in ("put", "set")] == [128, 1]

@@ -12,11 +12,10 @@ from typing import Any
 import pytest
 
 from raft import Context, Frozen, InvalidRequest, RaftError, Server
-from raft.codec import unpack
 from raft.objects import Counter as Total
 from raft.objects import Objects
 from raft.server.application import Runner
-from raft.server.divergence.state_check import STATE_KEY, _Answer
+from raft.server.divergence.state_check import _Answer
 from raft.server.divergence.state_digest import StateDigests
 from raft.server.snapshots import server_snapshots
 from raft.testing import Cluster
@@ -387,16 +386,6 @@ async def test_built_in_digest_is_not_compared_with_a_programs(
         with pytest.raises(RaftError, match="differs from the majority's"):
             await asyncio.wait_for(cluster.servers[3].wait_closed(), 5)
         await cluster.stop(3)
-
-
-@pytest.mark.parametrize("is_built_in", [False, True])
-def test_earlier_releases_ignore_digests_that_they_would_misread(is_built_in: bool) -> None:
-    """They skip the answers of other versions, and take the eighth field for their own digest."""
-    state = StateDigests(0, 0, 0, exact=7, is_built_in=is_built_in, is_captured=False)
-    answer = _Answer(5, 1, 2, (0, 0), state)
-    fields = unpack(answer.encode()[len(STATE_KEY) :])
-    assert (fields[2], fields[7]) == (-2, None if is_built_in else 7)
-    assert _Answer.decode(answer.encode()) == answer
 
 
 @virtual

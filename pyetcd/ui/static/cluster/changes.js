@@ -33,8 +33,6 @@ export function changesOf(live, member) {
 
 // Returns instructions for starting a member that has been added.
 export function startCommand(live, { id, peerUrls }) {
-  // Members of older releases don't report peer URLs.
-  if (!peerUrls.length) return "";
   const name = `member-${id.slice(0, 4)}`;
   const client = new URL(peerUrls[0]);
   client.port = client.port > 1 ? String(client.port - 1) : "2379";

@@ -85,8 +85,7 @@ class Card {
     const behind = state ? Math.max(0, committed - state.appliedIndex) : 0;
     if (live.isHeard(member)) {
       this.#measureDisk(state);
-      // Members of older releases don't report their version.
-      this.#version.textContent = state.version ?? "";
+      this.#version.textContent = state.version;
       this.#term.textContent = state.term;
       this.#log.textContent = state.lastIndex.toLocaleString("en");
       this.#watches.textContent = state.watches.toLocaleString("en");

@@ -33,7 +33,7 @@ export async function children(folder, start, end, signal) {
 }
 
 // Returns a page of a folder's table, and where the next one starts. A row is {key, count} for a subfolder, and
-// otherwise {key, revision, origin, preview}. Members up to release 1.9 send neither an origin nor a preview.
+// otherwise {key, revision, origin, preview}.
 export async function table(folder, start, signal) {
   const request = { folder: btoa(folder), start: btoa(start), previews: true };
   const { children = [], next = "" } = await call("/ui/keys/children", request, { signal });
@@ -106,8 +106,7 @@ export async function countFolder(folder, signal) {
 // Returns the first keys, or the newest deletions, whose name contains `text`. With `values`, their values are
 // searched too. Deleted keys have an `origin`, and a `lease` if that lease no longer exists.
 export async function search(text, { deleted, values = false, signal }) {
-  // Members of older releases don't support `values`.
-  const request = { text: btoa(text), deleted, ...(values ? { values } : {}) };
+  const request = { text: btoa(text), deleted, values };
   const { kvs = [], deletions = [] } = await call("/ui/keys/search", request, { signal });
   const origins = new Map(deletions.map((deletion) => [deletion.revision, originOf(deletion)]));
   return kvs.map(({ key, mod_revision: revision, lease }) => {

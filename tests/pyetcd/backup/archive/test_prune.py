@@ -167,7 +167,7 @@ def test_branch_is_kept_while_it_proves_that_another_is_superseded(
     skip_replays(monkeypatch)
     plan = plan_deletions(branches, [link.name.file], math.inf)
     assert (plan.deletions, [history for history, _ in plan.kept]) == ([], [[link]])
-    with patch("pyetcd.backup.archive.choice.replaced.plan_deletions", return_value=plan):
+    with patch("pyetcd.ctl.prune.plan_deletions", return_value=plan):
         assert "first delete that branch with --branch" in ctl("snapshot", "prune", tmp_path).err
     named = [saved.name.file for saved in (root, link, cousin, parent)]
     order = [deletion.history for deletion in plan_deletions(branches, named, math.inf).deletions]

@@ -1,13 +1,11 @@
 """Packed programs, other libraries with the same names, and names that have moved."""
 
-import asyncio
 import compileall
 import runpy
 import shutil
 import subprocess
 import sys
 import zipapp
-from importlib import import_module
 from importlib.resources import files
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,8 +15,6 @@ import pytest
 import pyetcd
 import raft
 from pyetcd.base.pyinstaller import hook_directories
-from pyetcd.client import Client, v2
-from pyetcd.client.v3 import blocking
 
 SOURCES = Path(pyetcd.__file__).parent
 
@@ -88,44 +84,6 @@ def test_program_of_a_library_that_was_installed_first_learns_of_the_conflict(
     assert "pip has no record of it" in error()
     record(tmp_path, "etcd-sdk-python", "pyetcd/client.py")
     assert "pip uninstall etcd-sdk-python pyetcd-server." in error()
-
-
-@pytest.mark.parametrize(
-    ("package", "name", "hint"),
-    [
-        ("pyetcd.client", "Watcher", "pyetcd.client.v2, .* docs/reference/v2-api.md"),
-        ("raft", "found_cluster", "raft.bootstrap; see raft/README.md"),
-    ],
-)
-def test_moved_name_raises_an_import_error_with_its_new_location(
-    package: str, name: str, hint: str
-) -> None:
-    module = import_module(package)
-    with pytest.raises(ImportError, match=hint):
-        getattr(module, name)
-    with pytest.raises(AttributeError, match="has no attribute 'Missing'"):
-        module.Missing  # noqa: B018
-
-
-def test_new_locations_of_moved_names_exist() -> None:
-    client, v2 = import_module("pyetcd.client"), import_module("pyetcd.client.v2")
-    assert all(hasattr(v2, name) for name in client._MOVED)
-    for places in raft._MOVED.values():
-        for place in places.split(" with "):
-            module, _, name = place.rpartition(".")
-            assert hasattr(import_module(module), name), place
-
-
-def test_v2_methods_on_the_v3_client_point_to_the_v2_client() -> None:
-    with Client() as client:
-        for name in blocking._V2_NAMES:
-            with pytest.raises(AttributeError, match=r"pyetcd\.client\.v2\.Client, .* has it"):
-                getattr(client, name)
-        with pytest.raises(AttributeError, match=r"no attribute 'missing'$"):
-            client.missing  # noqa: B018
-        with pytest.raises(TypeError, match=r"AsyncClient or pyetcd\.client\.v2\.Client"):
-            asyncio.run(client.__aenter__())
-    assert all(hasattr(v2.Client(), name) for name in blocking._V2_NAMES)
 
 
 @pytest.mark.slow

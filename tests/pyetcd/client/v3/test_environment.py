@@ -111,7 +111,7 @@ async def test_dns_discovery_works_inside_an_event_loop(monkeypatch) -> None:
     async def discover(domain: str, *, suffix: str) -> Ranked:
         return Ranked(f"http://{suffix}{number}.{domain}:1" for number in (2, 1))
 
-    monkeypatch.setattr("pyetcd.client.v2.discover", discover)
+    monkeypatch.setattr("pyetcd.client.settings.discover", discover)
     monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV", "test")
     monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV_NAME", "a")
     assert repr(AsyncClient.from_environment()).endswith(" http://a2.test:1, http://a1.test:1>")
@@ -144,7 +144,7 @@ def test_import_and_dns_discovery_work_after_the_main_thread_has_returned(monkey
 @pytest.mark.parametrize("schemes", [*product(("http", "https"), repeat=2)])
 def test_secure_discovery_never_yields_a_plain_endpoint(monkeypatch, schemes) -> None:
     urls = Ranked(f"{scheme}://a.test:{port}" for port, scheme in enumerate(schemes, 1))
-    monkeypatch.setattr("pyetcd.client.v2.discover", AsyncMock(return_value=urls))
+    monkeypatch.setattr("pyetcd.client.settings.discover", AsyncMock(return_value=urls))
     settings, warnings = ConnectionSettings(discovery_srv="test", insecure_discovery=False), []
     found = settings.find_endpoints(["default"], warnings.append)
     assert [*found] == [url for url in urls if url.startswith("https")]

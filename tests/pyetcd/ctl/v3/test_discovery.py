@@ -19,6 +19,6 @@ def test_action_gets_the_discovered_endpoints(
     async def action(cluster: ClusterClient) -> list[str]:
         return [*cluster.endpoints.urls]
 
-    monkeypatch.setattr("pyetcd.client.v2.discover", discover)
+    monkeypatch.setattr("pyetcd.client.settings.discover", discover)
     settings = Settings(discovery_srv="cluster.test", insecure_discovery=True)
     assert with_cluster(settings, action, needs_loop=needs_loop) == [etcd.url]

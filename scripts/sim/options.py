@@ -155,10 +155,10 @@ def draw_world(seed: int) -> World:
     options = draw(seed)
     options = replace(
         options,
-        # Enable the features that production uses.
+        # Members always have these settings.
         pre_vote=True,
         check_quorum=True,
-        probe_disk=True,
+        probe_disk=False,
         max_uncommitted_bytes=max(options.max_uncommitted_bytes, _LEAST_UNCOMMITTED_BYTES),
         # The server decides when to take snapshots.
         snapshot_entries=0,

@@ -90,7 +90,6 @@ def draw_locks(seed: int) -> Scenario:
         servers=choice((1, 1, 3, 3, 3, 3, 3, 3, 3, 5)),
         fault_seconds=choice((15, 40)),
         heartbeat_ticks=2,
-        probe_disk=True,
         snapshot_entries=0,
         catch_up_entries=choice((0, 50)),
         segment_bytes=1 << 16,

@@ -22,8 +22,7 @@ pytestmark = pytest.mark.skipif(
 
 def check(*faults: str, loses: int = 0, slow_us: int = 220_000, **options: int) -> None:
     """Check a fault for each member, with the leader first, and then the loss of one of them."""
-    settings = {"probe_disk": True, **options}
-    usual = Options(1, len(faults), snapshot_entries=0, clients=0, segment_bytes=4096, **settings)
+    usual = Options(1, len(faults), snapshot_entries=0, clients=0, segment_bytes=4096, **options)
     simulation = Simulation(usual, None, partial(Etcd, Load(watchers=0)))
     world, cluster, etcd = simulation.world, simulation.cluster, simulation.application
     cluster.heal()
@@ -86,9 +85,10 @@ def test_check_finds_a_hung_follower_that_gets_no_more_entries(monkeypatch) -> N
 
 
 @pytest.mark.slow
-def test_check_finds_a_verdict_that_overlooks_idle_disks() -> None:
+def test_check_finds_a_verdict_that_overlooks_idle_disks(monkeypatch) -> None:
+    monkeypatch.setattr(core.Core, "probe_disks", lambda *_, **__: None)
     with pytest.raises(Unsafe, match="a write contradicts"):
-        check("", "hung disk", "hung disk", probe_disk=False)
+        check("", "hung disk", "hung disk")
 
 
 @pytest.mark.slow

@@ -1,7 +1,7 @@
 """pytest fixtures that provide etcd servers. docs/use/testing.md shows how to use them.
 
 The rest of pyetcd is imported only if a suite uses a fixture or sets `etcd_settings`, so other
-suites are not slowed down.
+suites are not slowed down. `lazy import` cannot do that, as pytest reads every name of a plugin.
 Fixtures are annotated with `Generator`, the only type from which editors infer a fixture's value.
 This module must work with pytest 6, because even unrelated projects with an old pytest load it.
 """

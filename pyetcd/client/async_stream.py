@@ -217,7 +217,7 @@ async def open_stream(
         loop.create_connection(lambda: stream, sock=sock, ssl=tls, server_hostname=name)
     )
     try:
-        # Since Python 3.14, `asyncio.shield` would log the failure that follows a cancellation.
+        # `asyncio.shield` would log the failure that follows a cancellation.
         await asyncio.wait([opening])
         opening.result()
     except asyncio.CancelledError:

@@ -10,6 +10,7 @@ import socket
 import sys
 from collections.abc import Callable
 from typing import Any, Final, cast
+lazy import ctypes
 
 from pyetcd.base.system import real_time as time
 
@@ -64,8 +65,6 @@ def look_up(name: bytes, port: int) -> list[Any]:
 
 def _error(code: int) -> OSError:
     if sys.platform == "win32":
-        import ctypes
-
         return ctypes.WinError(code)  # `os.strerror` does not know the codes of its sockets.
     return OSError(code, os.strerror(code))
 

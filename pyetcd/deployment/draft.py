@@ -18,6 +18,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
+lazy import fcntl
 
 from pyetcd.base.system import probe
 from pyetcd.deployment import REBUILD, InitError, conflicts, journal, settings
@@ -332,8 +333,6 @@ def locked(root: Path) -> Iterator[journal.Outputs]:
     if sys.platform == "win32" or not probe.is_dir(admin_folder(root)):
         yield journal.recover(root)
         return
-    import fcntl
-
     descriptor = os.open(admin_folder(root), os.O_RDONLY)
     try:
         try:

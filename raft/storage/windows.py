@@ -16,6 +16,7 @@ from ctypes import wintypes
 from functools import cache
 from pathlib import Path
 from typing import Final
+lazy import msvcrt
 
 # How long to wait for another program to close a file
 HELD_SECONDS: Final = 10.0
@@ -113,8 +114,6 @@ def _retry[T](attempt: Callable[[], T], *codes: int) -> T:
 def _open(path: Path, access: int, sharing: int, flags: int = 0) -> int:
     if sys.platform != "win32":
         raise AssertionError("only for Windows")
-    import msvcrt
-
     handle = _kernel().CreateFileW(
         str(path), access, sharing, None, _DISPOSITIONS[flags], _FILE_FLAG_BACKUP_SEMANTICS, None
     )

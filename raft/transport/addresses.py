@@ -14,6 +14,7 @@ from contextlib import suppress
 from ssl import SSLError
 from typing import Final
 from urllib.parse import urlsplit
+lazy import ctypes
 
 # The hosts that mean all local addresses, both IPv4 and IPv6, as they do in Go.
 _WILDCARDS: Final = frozenset(("", "0.0.0.0", "::"))
@@ -67,7 +68,7 @@ def host_of(peername: object) -> str:
 async def close_ports(servers: list[asyncio.Server]) -> None:
     """Stop listening, and clear `servers`.
 
-    Python 3.11 leaks a connection that it accepted just before `Server.close`, leaving the client
+    asyncio leaks a connection that it accepted just before `Server.close`, leaving the client
     hanging. To avoid that, stop accepting connections one event-loop iteration before closing.
     """
     loop = asyncio.get_running_loop()
@@ -168,8 +169,6 @@ def describe(error: OSError | ValueError, what: str) -> OSError:
 
 def _system_message(error: OSError, code: int) -> str:
     if sys.platform == "win32":
-        import ctypes
-
         # Use the words that the manual lists for the most common errors.
         if isinstance(error, ConnectionRefusedError):
             return "connection refused"

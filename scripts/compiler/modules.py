@@ -26,6 +26,7 @@ modules are excluded, because they inspect their own annotations, which mypyc si
   only GC-tracked objects have.
 - These modules also run uncompiled, where `super().__init__`, keyword arguments to a constructor
   and enum member lookups each cost as much as several calls. Per-request code avoids them.
+- `lazy import` is compiled as an ordinary import, so these modules do not use it.
 - An attribute cannot be called `_thread`, because its name in C is a keyword.
 - Multiplication is only fast if both integers fit in 30 bits. Appending to an `array` is slow.
 """

@@ -16,6 +16,12 @@ from scripts.compiler.modules import COMPILED
 from tests.scripts.wheels import ROOT, make_wheel
 
 
+def test_compiled_modules_have_no_lazy_imports() -> None:
+    """mypyc would silently run them at once."""
+    paths = [path for paths in COMPILED.values() for path in paths]
+    assert [path for path in paths if "\nlazy " in (ROOT / path).read_text()] == []
+
+
 def test_every_compiled_module_exists():
     """Otherwise the next build of a wheel fails."""
     listed = [path for paths in COMPILED.values() for path in paths]

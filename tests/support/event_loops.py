@@ -4,13 +4,13 @@ import asyncio
 import sys
 from collections.abc import Callable
 
+lazy import uvloop
+
 
 def server_loop() -> asyncio.AbstractEventLoop:
     """Return a loop of the kind that the `pyetcd` command uses."""
     if sys.platform == "win32":
         return asyncio.SelectorEventLoop()
-    import uvloop  # not at the top, because `make test-pure` runs some tests without it
-
     return uvloop.new_event_loop()
 
 

@@ -5,7 +5,7 @@ from threading import Event, Thread
 
 import pytest
 
-from pyetcd.client.v3 import Client, LeaseLost
+from pyetcd.client import Client, LeaseLost
 from pyetcd.testing.gateway import call, enable_auth
 from tests.ui.actions import log_in
 from tests.ui.keys import encode, get

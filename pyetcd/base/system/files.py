@@ -13,6 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any, BinaryIO, Final, Self
+lazy import fcntl
 
 from pyetcd.base.system import probe
 
@@ -141,8 +142,6 @@ def flush_directory(path: Path) -> None:
 
 def _flush(descriptor: int) -> None:
     if sys.platform == "darwin":
-        import fcntl  # Windows has no fcntl.
-
         try:
             # On macOS, fsync leaves the data in the drive's cache, which a power failure wipes.
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
+lazy import ctypes
 
 from pyetcd.base.system import cgroups
 
@@ -90,9 +91,6 @@ def release_free_memory() -> None:
 def _call_glibc(function: str, *arguments: int) -> None:
     if sys.platform == "linux":
         try:
-            # Imported here, because Python can be built without ctypes.
-            import ctypes
-
             getattr(ctypes.CDLL(None), function)(*arguments)
         except ImportError, OSError, AttributeError:
-            pass  # not glibc
+            pass  # not glibc, or a Python without ctypes

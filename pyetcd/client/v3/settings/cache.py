@@ -13,6 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Final
+lazy import fcntl
 
 from pyetcd.base.system import probe
 from pyetcd.base.system.files import Replacement
@@ -120,8 +121,6 @@ def _locking(directory: Path) -> Iterator[bool]:
     is_locked = False
     with ExitStack() as stack:
         if sys.platform != "win32":
-            import fcntl
-
             descriptor = os.open(directory, os.O_RDONLY)
             stack.callback(os.close, descriptor)
             for _ in range(round(_LOCK_SECONDS / _POLL_SECONDS)):

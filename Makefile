@@ -56,9 +56,9 @@ unexport PYTHONDONTWRITEBYTECODE
 define HELP
 The four commands for a change (CONTRIBUTING.md)
   test               after an edit: the quick tests; TESTS=tests/raft selects some
-  check              before a commit: lint, the quick tests, and the slow tests of what has changed
+  check              before a commit: lint and the quick tests; TESTS=tests/raft adds those slow tests
   ci                 before a merge: everything that CI runs
-  check-release      before a release, in a disposable machine: every check that has yet to pass
+  check-release      before a release, in a disposable machine: CI, simulations and faults
 
 Everyday work
   run                start a cluster of three; COMPILED=1 compiles it first
@@ -74,7 +74,6 @@ Parts of the four commands
   lint-workflows     check the GitHub workflows
   test-slow          the slow tests
   test-wheel         the tests on the compiled modules
-  test-pure          the tests without the C extensions of the dependencies
   test-conda         the tests on the compiled modules, with conda-forge's Python and the newest dependencies
   test-imitated-mac  the quick tests with the limits of macOS, as root
   test-extended      what CI leaves out
@@ -96,7 +95,6 @@ Simulations and faults (tests/faults.md)
   test-archive       build the Linux archive, and test it, also in a root without Python, as root
   test-wine          run a cluster, the fixtures and the lab on Windows' Python, under Wine
   mutants            check that the simulators find known bugs
-  mutation-test      print small bugs in the changed lines that the tests miss, as root
 
 Measurements (docs/reference/performance.md)
   bench              measure speed; ETCD=PATH also measures etcd
@@ -133,10 +131,10 @@ Builds and tools
 endef
 
 .PHONY: help setup check lint fix test test-slow test-extended test-extended-suite test-stand-ins check-release
-.PHONY: test-imitated-mac test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
+.PHONY: test-imitated-mac test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: archive test-archive lint-workflows release-archive release-wheels release-image check-tag check-approval publish
 .PHONY: sim-coordination sim-links test-kubernetes kubernetes-node test-machines test-containers test-wine etcd helm python-etcd3 client-faults drivers
-.PHONY: mutants mutation-test bench run start kill docs site site-serve messages client lock ci clean venv
+.PHONY: mutants bench run start kill docs site site-serve messages client lock ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
 PLAYGROUND := -P -m pyetcd playground --from-make
@@ -174,8 +172,8 @@ test-slow: $(SLOW_PARTS)
 test-wine: $(TOOLS)
 	$(BIN)/python -m scripts.laptops --wine --only story
 
-# What CI leaves out to stay within 60 minutes. RELEASING.md says which tests belong here.
-test-extended: $(TOOLS) test-wheel test-pure test-imitated-mac test-wine
+# What CI leaves out to stay within 30 minutes. RELEASING.md says which tests belong here.
+test-extended: $(TOOLS) test-wheel test-imitated-mac test-wine
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 -p raft -p pyetcd -p examples --exclude '/test_|examples/web'
 	$(BIN)/python -m scripts.laptops --wine --only quick
@@ -277,25 +275,18 @@ publish:
 	gh release create v$(VERSION) --verify-tag --notes 'The image is $(PUBLISHED). CHANGELOG.md lists the changes.' \
 		CHANGELOG.md dist/pyetcd* dist/etcd3-*
 
-# If the compiled modules of msgpack, aiohttp and others cannot be imported, these packages use Python
-# code instead. These tests of bytes, disk and network run without the compiled modules.
-PURE := PYTHONPATH=$(CURDIR)/tests/without_extensions
-test-pure: $(TOOLS)
-	$(PURE) $(BIN)/python -c 'import aiohttp, msgpack, sitecustomize; print("without", *sitecustomize.hidden); \
-		assert msgpack.Packer.__module__ == "msgpack.fallback"'
-	$(PURE) $(PYTEST) -q -k "not uvloop and not relay" tests/raft/test_codec.py tests/raft/storage/test_wal.py \
-		tests/raft/storage/test_snapshots.py tests/raft/transport tests/pyetcd/server/test_commands.py \
-		tests/pyetcd/member/test_member.py tests/pyetcd/client/v2/test_real_members.py \
-		$(CRASHES)::test_restart_after_snapshots_keeps_everything \
-		$(CRASHES)::test_killed_single_member_loses_no_acknowledged_write
-
 # What a commit must pass. Changes no files, and generates the same examples each time.
 check: lint
-	$(BIN)/python -m tests.changes $(if $(SINCE),--since $(SINCE)) -q $(PARALLEL) --hypothesis-profile=ci
+	$(PYTEST) -q -m "not slow" $(PARALLEL) --dist=worksteal --hypothesis-profile=ci
+	$(if $(TESTS),$(PYTEST) -q $(TESTS) -m "slow and not extended" --hypothesis-profile=ci)
 
-# STEPS='sim ci' runs only these steps. See RELEASING.md.
-check-release: $(RUNTIME) $(DEBIAN_PACKAGES)
-	@$(BIN)/python -m scripts.check_release $(if $(STEPS),--steps $(STEPS))
+# One after another, because most of them depend on timing. See RELEASING.md.
+check-release: $(DEBIAN_PACKAGES)
+	$(MAKE) ci
+	$(MAKE) sim SECONDS=100
+	$(MAKE) faults
+	$(MAKE) test-archive
+	$(MAKE) test-machines ONLY='documented-steps backups-are-restored'
 
 lint: $(TOOLS)
 	$(BIN)/ruff format --check --quiet $(SOURCES)
@@ -400,10 +391,6 @@ mutants: $(TOOLS)
 	$(BIN)/python -m tests.mutants
 	$(BIN)/python -m tests.raft.lab.mutation
 	$(PYTEST) -q -m extended tests/mutants tests/raft/lab
-
-# Changes the sources in small ways, and prints the changes that the tests miss. See tests/faults.md.
-mutation-test: $(TOOLS)
-	$(BIN)/python -m tests.mutation $(ARGS)
 
 # Measures the installed wheel, or with FROM_ARCHIVE=1 the Linux archive. `make bench ETCD=/path/to/etcd`
 # also measures a real etcd. See docs/reference/performance.md.

@@ -22,7 +22,6 @@ from scripts.harness.processes import OTHER_SERVER
 pytest_plugins = [
     "pyetcd.pytest_plugin",
     "pytester",
-    "tests.changes.pages",
     "tests.support.module_server",
     "tests.support.prerequisites",
 ]

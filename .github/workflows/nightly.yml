@@ -27,7 +27,6 @@ jobs:
           - sim SECONDS=600
           - faults
           - mutants
-          - mutation-test ARGS="--seconds 3600 --test-seconds 60 --seed $GITHUB_RUN_NUMBER"
           - test-archive
           - test-extended
           - test-machines

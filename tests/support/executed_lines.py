@@ -2,8 +2,7 @@
 
 The count misses loops inside built-in functions, so it cannot show that a set or a dictionary is
 copied or scanned. It also misses compiled modules, so mark a test that uses it with
-`@counts_lines`, which leaves it out of the runs on compiled builds. While lines are being counted,
-coverage.py may not see them, so `make check` and `make mutation-test` can report them as untested.
+`@counts_lines`, which leaves it out of the runs on compiled builds.
 """
 
 import sys

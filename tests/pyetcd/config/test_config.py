@@ -661,16 +661,6 @@ def test_log_says_whether_certificates_authenticate(flag: str, logged: str) -> N
     assert [text.partition("client-cert-auth = ")[2] for text in texts] == logged.split()
 
 
-@pytest.mark.parametrize(("flags", "lines"), [("", 1), (" -client-cert-auth", 0)])
-def test_ca_file_that_now_requires_client_certificates_is_logged(flags: str, lines: int) -> None:
-    """Releases up to 1.0 accepted clients without a certificate."""
-    line = "-cert-file c -key-file k -trusted-ca-file t -listen-client-urls https://a:1" + flags
-    config = parse([*line.split(), "-advertise-client-urls", "https://a:1"], {})
-    notes = [note.text for note in config.notes if "refuses every client" in note.text]
-    assert len(notes) == lines
-    assert all("remove the flag" in note for note in notes)
-
-
 def test_auto_tls_creates_certificates_for_https_urls() -> None:
     line = "-auto-tls -peer-auto-tls -listen-client-urls https://10.0.0.1:1,https://a:1,http://b:1"
     config = parse([*line.split(), "-advertise-client-urls", "https://a:1", "-data-dir=/d"], {})

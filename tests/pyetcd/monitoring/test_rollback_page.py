@@ -61,6 +61,6 @@ def test_status_is_unknown_if_no_quorum_confirms_the_read_in_time():
 
 def test_feature_of_this_release_allows_a_rollback_from_a_later_one():
     server = FakeServer()
-    server.transport = Mock(introduction=lambda _: "1.100.0", hears=lambda _: True)
+    server.transport = Mock(introduction=lambda _: "2.100.0", hears=lambda _: True)
     server.cluster.used_feature = UsedFeature(PREVIOUS_COMMAND_VERSION + 1, "Set", 5)
     assert page(server)["status"] == "possible"

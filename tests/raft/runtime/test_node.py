@@ -739,7 +739,7 @@ async def test_fork_is_recorded_or_else_the_log_says_so(tmp_path: Path, caplog, 
     await until(lambda: world.node.core.log.stable_index == 2)
     world.files.fails_creates = not can_mark
     summary = LogSummary(2, [Sample(1, 1, 0), Sample(2, 3, 31)], is_leader=True, wants_reply=False)
-    world.node.receive([Envelope(3, 1, 3, summary)])
+    world.node.receive([Envelope(2, 1, 3, summary)])
     await until(lambda: world.failures)
     assert isinstance(world.failures.pop(), HistoryForked)
     await world.stop()

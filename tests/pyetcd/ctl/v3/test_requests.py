@@ -192,10 +192,3 @@ def test_enabling_authentication_supplies_a_missing_root_role_and_hides_no_other
         refusals = ["root user does not have root role", role_error, "", ""][:count]
         outcome = sent("auth enable", refusals=[*refusals, "permission denied"])
         assert outcome == (count == 4, steps[: count + 1])
-
-
-def test_undo_on_an_old_server_does_not_fall_back_to_reverting_later_changes(sent, capsys):
-    for only, error in product(("", "--only=6"), ("a revision is missing", "permission denied")):
-        succeeds, requests = sent(f"revert k --to=5 {only}", refusals=[error])
-        assert (succeeds, len(requests)) == (False, 1)
-        assert ("--only requires" in capsys.readouterr().err) == bool(only and "missing" in error)

@@ -88,7 +88,9 @@ class AutoRestore:
             raise BootstrapError("a restore needs a --data-dir on a disk")
         target = Target(config.name, config.data_dir, config.dedicated_wal_dir)
         stop = Event()
-        job = partial(restore_newest, self._location, target, identity, stop)
+        job = partial(
+            restore_newest, self._location, target, identity, stop, expects_auth=config.expects_auth
+        )
         try:
             await run_to_end("restore", job, stop.set)  # The job may be retrying a request.
         except (BackupError, OSError) as error:

@@ -215,6 +215,11 @@ class Config:
     takes_over_data_dir: bool = False
 
     @property
+    def expects_auth(self) -> bool:
+        """Whether a root password is configured, which says that the cluster must not be open."""
+        return self.root_password is not None and not self.root_password.is_empty
+
+    @property
     def min_connection_quota_bytes(self) -> int:
         """The smallest connection budget that always has room for the largest request."""
         return _CONNECTION_QUOTA_REQUESTS * self.max_request_bytes

@@ -328,7 +328,8 @@ cipher-suites TEXT
     TLS 1.3
 initial-root-password-file TEXT
     file with the root password of a new cluster, which then requires authentication from its first
-    start. Ignored once the cluster exists
+    start. It never changes an existing cluster, but a member that has it serves no data without
+    a root user
 auth-token TEXT simple
     type of v3 authentication token: "simple", or a JWT specification such as
     jwt,sign-method=HS256,priv-key=FILE,ttl=5m, with the same key on all members. The methods are

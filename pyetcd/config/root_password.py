@@ -15,6 +15,7 @@ from pyetcd.config.flags import (
     ROOT_PASSWORD_VARIABLE,
 )
 
+_ALLOW_NONE: Final = "ALLOW_NONE_AUTHENTICATION"
 _MAX_BYTES: Final = 4096
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 
@@ -28,6 +29,11 @@ class RootPassword:
     path: Path | None = None
     # The variable's value, or the file's content once it has been read. A pipe can be read once.
     content: bytes | None = field(default=None, repr=False)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the setting has no value, which only keeps a cluster from being created."""
+        return self.content == b""
 
     def read(self) -> bytes:
         """Return the password in UTF-8. Raises ConfigError, which never quotes the password."""
@@ -63,19 +69,16 @@ def find_root_password(settings: Settings, environ: Mapping[str, str]) -> RootPa
         settings.warn(f"{other.source} has no effect together with {found[0].source}")
     if found:
         return found[0]
+    # Bitnami's images have this switch for a cluster without a password.
+    if unquoted(environ.get(_ALLOW_NONE, "")).lower() in ("1", "true", "yes"):
+        return None
     # An empty setting usually comes from an unset variable in a script or template.
     if ROOT_PASSWORD_FLAG in settings.explicit:
         return RootPassword(f"--{ROOT_PASSWORD_FLAG}", content=b"")
     own_variable = FLAGS[ROOT_PASSWORD_FLAG].environment
-    if own_variable in environ and not unquoted(environ[own_variable]):
-        return RootPassword(own_variable, content=b"")
-    # Bitnami's images treat these as unset if they are empty, and existing setups rely on that.
-    for variable in (ROOT_PASSWORD_FILE_VARIABLE, ROOT_PASSWORD_VARIABLE):
+    for variable in (own_variable, ROOT_PASSWORD_FILE_VARIABLE, ROOT_PASSWORD_VARIABLE):
         if variable in environ and not unquoted(environ[variable]):
-            settings.warn(
-                f"{variable} is empty, so a new cluster has NO AUTHENTICATION and is open to"
-                " everyone; give the variable a value, or unset it"
-            )
+            return RootPassword(variable, content=b"")
     return None
 
 
@@ -89,7 +92,10 @@ def _parse(content: bytes) -> bytes:
         raise ValueError("the password is not valid UTF-8; save it as UTF-8 text") from None
     text = "\n".join(line for line in re.split("[\r\n]", text) if line.strip())
     if not text:
-        raise ValueError("the password is empty; provide one, or remove this setting")
+        raise ValueError(
+            "the password is empty; provide one, or remove this setting to create a cluster that is"
+            " open to everyone"
+        )
     if _CONTROL.search(text):
         raise ValueError("the password has several lines or control characters; use a single line")
     return text.encode()

@@ -95,6 +95,13 @@ def read_tls_files(
     urls = listen_urls + metrics_urls
     files = _files(settings, prefix)
     has_tls = any(map(is_secure, urls))
+    # Refuse to start, unlike etcd, which would ignore the flag and accept every client. Peers are
+    # exempt once they have a certificate, because a proxy shares their flags without their port.
+    if files.client_cert_auth and not has_tls and (not prefix or files.is_empty):
+        raise ConfigError(
+            f"--{prefix}client-cert-auth without https: use https URLs in"
+            f" --listen-{files.port}-urls, and set --{prefix}cert-file and --{prefix}key-file"
+        )
     if not prefix and not has_tls and not files.is_empty:
         # No URL uses TLS, so ignore the certificate files. As in etcd, they need not exist.
         _note_plain_urls(settings, files, listen_urls)
@@ -111,7 +118,7 @@ def read_tls_files(
             f" {files.cert_file}]; set --{prefix}{missing}, too"
         )
     if has_tls:
-        _check_authorities(settings, files)
+        _check_authorities(files)
     settings.note(logging.INFO, f"{files.port}TLS: {files}", logger="pyetcd.cli")
     _note_plain_urls(settings, files, listen_urls)
     return files
@@ -164,28 +171,18 @@ def _check_no_certificate(
             f"cannot listen on TLS for {url}: KeyFile and CertFile are not presented; set"
             f" --{files.prefix}cert-file and --{files.prefix}key-file"
         )
-    if files.client_cert_auth:
-        # Refuse to start, unlike etcd, which would ignore the flag and accept every client.
-        raise ConfigError(
-            f"--{files.prefix}client-cert-auth without https: use https URLs in"
-            f" --listen-{files.port}-urls, and set --{files.prefix}cert-file and"
-            f" --{files.prefix}key-file"
-        )
     if not files.prefix and files.trusted_ca_file:
         settings.warn("--trusted-ca-file has no effect, because no client URL begins with https")
 
 
-def _check_authorities(settings: Settings, files: TlsFiles) -> None:
-    """Warn or fail if the CA flags would admit more or fewer clients than the user expects."""
+def _check_authorities(files: TlsFiles) -> None:
+    """Refuse to identify clients by the system's CAs."""
     prefix = files.prefix
     if files.client_cert_auth and not files.trusted_ca_file and not files.ca_file:
-        line = (
+        raise ConfigError(
             f"--{prefix}client-cert-auth without --{prefix}trusted-ca-file accepts any certificate"
             f" from a public CA; set --{prefix}trusted-ca-file"
         )
-        if prefix:
-            raise ConfigError(line)
-        settings.warn(line)
 
 
 def _note_plain_urls(settings: Settings, files: TlsFiles, urls: Urls) -> None:

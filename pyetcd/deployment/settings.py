@@ -22,6 +22,7 @@ Variables: TypeAlias = dict[str, str]
 
 MEMBER_LIST: Final = "ETCD_INITIAL_CLUSTER"
 TOKEN: Final = "ETCD_INITIAL_CLUSTER_TOKEN"
+ROOT_PASSWORD_FILE: Final = "ETCD_INITIAL_ROOT_PASSWORD_FILE"
 BACKUP_DIR: Final = "ETCD_BACKUP_DIR"
 ADDRESS_MATCH: Final = "ETCD_PEER_REQUIRE_ADDRESS_MATCH"
 DEFAULT_BACKUP_DIR: Final = "/var/backups/pyetcd"
@@ -88,7 +89,7 @@ def _original_variables(machines: list[Machine], token: str, backup_dir: str) ->
         "ETCD_KEY_FILE": "/etc/pyetcd/server-key.pem",
         "ETCD_TRUSTED_CA_FILE": "/etc/pyetcd/ca.pem",
         "ETCD_CLIENT_CERT_AUTH": "true",
-        "ETCD_INITIAL_ROOT_PASSWORD_FILE": "/etc/pyetcd/root-password",
+        ROOT_PASSWORD_FILE: "/etc/pyetcd/root-password",
         "ETCD_ENABLE_V2": "false",
         BACKUP_DIR: quoted(backup_dir),
         "ETCD_IF_BACKUPS_EXIST": "wait",

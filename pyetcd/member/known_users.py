@@ -37,7 +37,7 @@ class KnownUsers:
         server = self._server
         if server.raft_index < self._needed_index:
             return False
-        if server.config.root_password is not None and not self._auth.enabled:
+        if server.config.expects_auth and not self._auth.enabled:
             return False
         # A member publishes its client URLs only after it has caught up.
         own = server.cluster.members.get(server.member_id)

@@ -172,7 +172,7 @@ def test_cluster_is_restored_from_its_backups_from_copies_and_from_etcd(
     )
     follow(admin, sections("migration.md")["From etcd to pyetcd"])
     assert color(admin) == "blue"
-    assert "Authentication Status: false" in admin.run("pyetcdctl auth status")
+    assert "Authentication Status: true" in admin.run("pyetcdctl auth status")
 
 
 @pytest.mark.extended

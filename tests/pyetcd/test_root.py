@@ -103,8 +103,10 @@ def test_open_v3_api_cannot_change_the_v2_password_and_is_reported(member: Serve
     assert v2_passwords(member) == ["old"]
     assert send(member, "DELETE", "/v2/auth/enable", None, "root:old")[0] == 200
     assert "open_api" not in checks()
+    assert "auth_disabled" in checks()
     v3_change(member, "", "enable")
     assert "open_api" in checks()
+    assert "auth_disabled" not in checks()
 
 
 def test_same_password_invalidates_tokens_but_keeps_watches_open(member: Server) -> None:

@@ -151,11 +151,14 @@ class Cluster:
                 return int(sum(map(float, _SIZES.findall(metrics))))
         return 0
 
-    def lacks_authentication(self) -> bool:
-        """Return whether a member says that authentication is disabled."""
-        for url in sorted(self._urls):
+    def lacks_root(self, view: View) -> bool:
+        """Return whether a serving member says that there is no root user."""
+        for probe in view.ready:
             with suppress(ClientError):
-                return not self._ask(url, lambda member: Admin(GatewayClient(member)).auth_status())
+                users = self._ask(
+                    probe.url, lambda member: Admin(GatewayClient(member)).user_list()
+                )
+                return "root" not in users
         return False
 
     def users(self, view: View) -> tuple[str, ...]:

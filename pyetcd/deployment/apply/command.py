@@ -60,6 +60,7 @@ sudo. You can interrupt it at any time, and run it again.
   --at TIME         restore the state at this time, such as 14:30 or "10m ago"
   --from FILE       the full backup to start from, if the restore asks for one
   --bump-revision N how many revisions a restore skips (default: a billion)
+  --enable-auth     enable authentication if the restored data has none
 
 Example: pyetcd apply --source dist/pyetcd-*.tar.gz"""
 
@@ -156,7 +157,10 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--at")
     parser.add_argument("--from", dest="start")
     parser.add_argument("--bump-revision")
+    parser.add_argument("--enable-auth", action="store_true")
     flags = parser.parse_args(arguments)
+    if flags.restore is None and flags.enable_auth:
+        parser.error("--enable-auth requires --restore")
     if flags.restore is None and {flags.at, flags.start, flags.bump_revision} != {None}:
         parser.error("--bump-revision, --at and --from require --restore")
     if flags.uninstall and flags.source is not None:
@@ -205,7 +209,7 @@ def _backup(flags: argparse.Namespace) -> Backup:
     offset = time.localtime(moment).tm_gmtoff // 60
     # In TZ, the sign is the opposite of the usual one.
     time_zone = f"LOCAL{'-' if offset > 0 else '+'}{abs(offset) // 60}:{abs(offset) % 60:02}"
-    return Backup(locations, passed, description, time_zone)
+    return Backup(locations, passed, description, time_zone, flags.enable_auth)
 
 
 def _confirm(flags: argparse.Namespace, has_plan: bool) -> None:

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from pyetcd.base.system import probe
 from pyetcd.config.audit import AUDIT_DIRECTORY
+from pyetcd.config.flags import ROOT_PASSWORD_FILE_VARIABLE, ROOT_PASSWORD_VARIABLE
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.folders import ClusterFolder
@@ -73,6 +74,12 @@ class Desired(NamedTuple):
     def wal_dir(self) -> str:
         """An absolute path, or "" if the WAL is in the data directory."""
         return wal_dir_of(self.variables)
+
+    @property
+    def expects_auth(self) -> bool:
+        """Whether the member has a root password, and so serves no data without a root user."""
+        names = (settings.ROOT_PASSWORD_FILE, ROOT_PASSWORD_VARIABLE, ROOT_PASSWORD_FILE_VARIABLE)
+        return any(map(self.value, names))
 
     @property
     def backup_location(self) -> str:

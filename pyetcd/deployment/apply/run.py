@@ -27,15 +27,17 @@ from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.layout import SETTINGS
 from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.rotation import TRUSTING
+from pyetcd.deployment.settings import ROOT_PASSWORD_FILE
 from pyetcd.protocol.majority import is_majority
 from pyetcd.version import PREVIOUS_RELEASE, version_key
 
 _STOP_LOCK_HOLDERS: Final = (
     "Stop the services that use locks or elections first, or two of them may hold the same lock."
 )
-_NO_AUTHENTICATION: Final = (
-    "Warning: authentication is disabled in the restored data, so every client certificate now has"
-    " full access. Create root and the other users, and run `pyetcdctl auth enable`."
+_NO_ROOT: Final = (
+    "the cluster has no root user and is open to every client, so members with a root password"
+    " refuse to serve it; to close it, run: pyetcdctl user add root; pyetcdctl auth enable; to keep"
+    f" it open, remove {ROOT_PASSWORD_FILE} from shared.env"
 )
 _STARTING_OVER: Final = (
     "This creates a new cluster without any keys, and with root as its only user. It ignores any"
@@ -166,9 +168,8 @@ class Run:
         self._connections.require_all("no backup can be restored")
         self._has_changed = True
         restore(self._rollout(survey), self._folder, steps, backup)
-        if self._connections.cluster.lacks_authentication():
-            self._say(_NO_AUTHENTICATION)
-        self._connections.survey(self._desired)  # To record the volumes of the new directories
+        restored = self._connections.survey(self._desired)  # Records the new directories' volumes
+        self._require_root(restored, steps)  # The previous release restores open data unasked.
         self._finish(survey)
 
     def uninstall(self) -> None:
@@ -237,6 +238,7 @@ class Run:
             # A machine that cannot be changed counts as one that is off, except for revocations.
             self._require_majority(survey.installed, "the folder was not applied")
             steps = make_plan(survey, allow_downtime=self._options.allow_downtime)
+            self._require_root(survey, steps)
             self._check_links(survey, steps)
         except InitError as error:
             self._only_revoke(survey, error)
@@ -247,6 +249,13 @@ class Run:
         machines = self._folder.machines
         if not is_majority(sum(machine in usable for machine in machines), len(machines)):
             self._connections.require_all(consequence)
+
+    def _require_root(self, survey: Survey, steps: list[Step]) -> None:
+        changed = {step.machine for step in steps if step.installs}
+        members = [desired for desired in survey.desired if desired.machine in changed]
+        expects_auth = any(desired.expects_auth for desired in members)
+        if expects_auth and self._connections.cluster.lacks_root(survey.view):
+            raise InitError(_NO_ROOT)
 
     def _check_links(self, survey: Survey, steps: list[Step]) -> None:
         newcomers = [

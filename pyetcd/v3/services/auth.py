@@ -24,7 +24,7 @@ from pyetcd.protocol.v3_errors import (
 )
 from pyetcd.server.commands import Command
 from pyetcd.server.permission_changes import PermissionChanges
-from pyetcd.server.requests.waiters import Done
+from pyetcd.server.requests.waiters import Done, PermissionsChanged
 from pyetcd.v3.machine.commands import (
     AddRole,
     AddUser,
@@ -81,6 +81,12 @@ class V2Root(Protocol):
 
     def follow(self, old_hash: str, new_hash: str) -> Command | None:
         """Return the command that repeats a change of root's password, if it is shared."""
+
+    def next_step(self, v3_hash: str | None, *, closes: bool) -> Command | None:
+        """Return the next command that closes a v2 API that nobody has used, or that undoes this.
+
+        `v3_hash` is the password hash of this API's root.
+        """
 
 
 class AuthService(WaitingService):
@@ -208,6 +214,8 @@ class AuthService(WaitingService):
     async def _apply_change(self, request: Message, call: Call, command: Any) -> Message:
         propose = partial(self._changes.propose, command, client=call)
         await self.retrying(request, call, propose, self._changes.retry)
+        if isinstance(command, EnableAuth | DisableAuth) and self._v2_root is not None:
+            await self._switch_v2(self._v2_root)
         if isinstance(command, EnableAuth):
             if open_access := self._v2_access():
                 log.warning("auth: %s", open_access)
@@ -221,6 +229,19 @@ class AuthService(WaitingService):
                 )
         response: Callable[..., Message] = BY_REQUEST[type(request)].method.response
         return response(self.header())
+
+    async def _switch_v2(self, v2_root: V2Root) -> None:
+        """Let an unused v2 API follow this one. If that fails, repeating the call completes it.
+
+        The caller's permission is not checked again, because the change itself may have ended it.
+        """
+        previous = None
+        while True:
+            step = v2_root.next_step(self._auth.password_hash(ROOT), closes=self._auth.enabled)
+            if step is None or (type(step), step) == previous:
+                return
+            result = await until(partial(self.server.propose, step))
+            previous = None if isinstance(result, PermissionsChanged) else (type(step), step)
 
     # ---------------------------------------------------------------------------------- reads
 

@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
-from pyetcd.backup.access import secure_restored, with_access_salt
+from pyetcd.backup.access import enable_auth, require_auth, secure_restored, with_access_salt
 from pyetcd.backup.backup import backup, create_members, new_identities
 from pyetcd.backup.creating import SKIPPED_REVISIONS, Target
+from pyetcd.backup.errors import BackupError
 from pyetcd.backup.reading import MemberData, read_member
 from pyetcd.config import JwtConfig
 from pyetcd.protocol.v3_errors import INVALID_TOKEN, V3Error
@@ -119,3 +120,22 @@ def test_tokens_end_whichever_apis_are_protected_and_v2_keeps_its_own_users() ->
         expected = "own" if protects_v2 else "hash" if protects_v3 and not uses_v2 else None
         assert (v2.auth.enabled, v2.auth.password_hash("root")) == (bool(expected), expected)
         assert len(remarks) == protects_v3 + (protects_v3 and not protects_v2)
+
+
+@pytest.mark.parametrize("root", ["missing", "hash", None])
+def test_open_data_is_refused_until_it_is_closed_with_a_locked_root(root: str | None) -> None:
+    v2, v3 = V2State(), V3State() if root == "missing" else protected(root)
+    v3.auth.disable()
+    v2.execute(v2_commands.Set("/key", "value", False, None, False), 0)
+    with pytest.raises(BackupError, match=r"to close it, do this; to keep it open, remove that$"):
+        require_auth(v3, "do this", "that")
+    enable_auth(v2, v3)
+    require_auth(v3, "", "")
+    assert (v3.auth.password_hash("root"), v2.auth.password_hash("root")) == (LOCKED, LOCKED)
+    assert (v2.auth.enabled, v2.auth.admits_guests) == (True, False)
+
+
+def test_enabling_authentication_leaves_closed_data_alone() -> None:
+    v3 = protected()
+    enable_auth(V2State(), v3)
+    assert v3.auth.password_hash("root") == "hash"

@@ -18,6 +18,7 @@ from pyetcd.backup.etcd.files import read_data_dir
 from pyetcd.backup.reading import read_member
 from pyetcd.backup.takeover import take_over
 from pyetcd.config import Config, parse
+from pyetcd.config.root_password import RootPassword
 from pyetcd.member.bootstrap import BootstrapError
 from pyetcd.member.member import storage_of
 from pyetcd.protocol.messages.auth_service import (
@@ -212,6 +213,14 @@ def test_nothing_is_converted_without_the_flag(config: Config, tmp_path: Path) -
 )
 def test_member_of_a_larger_cluster_is_refused(tmp_path: Path, changes) -> None:
     assert_refused(etcd_member(tmp_path, changes=changes), "other members")
+
+
+def test_open_data_is_not_taken_over_with_a_root_password(tmp_path: Path) -> None:
+    config = etcd_member(tmp_path)
+    with_password = replace(config, root_password=RootPassword("variable", content=b"secret"))
+    assert_refused(with_password, "enable authentication in etcd first; to keep it open, remove")
+    take_over(config, MEMORY)
+    assert_converted(config)
 
 
 def test_last_member_of_a_cluster_is_converted(tmp_path: Path) -> None:

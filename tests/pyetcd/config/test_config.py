@@ -393,7 +393,8 @@ def test_quota_can_be_turned_off() -> None:
 def test_certificates_are_ignored_without_https() -> None:
     """As in etcd, also if there are no such files."""
     urls = ["-listen-client-urls", "http://a:1", "-advertise-client-urls", "http://a:1"]
-    argv = [*urls, "-cert-file", "none", "-client-cert-auth"]
+    argv = [*urls, "-cert-file", "none", "-trusted-ca-file", "none"]
+    assert "--client-cert-auth without https" in error_of(*argv, "-client-cert-auth")
     assert parse(argv, {}).client_tls == TlsFiles()
     assert warnings_of(*argv) == [
         "The scheme of client url http://a:1 is http while client key/cert files are presented."
@@ -701,14 +702,12 @@ def test_name_and_peer_url_are_enough_for_a_single_member() -> None:
     assert config.initial_cluster == {"default": ("http://a:1",)}
 
 
-def test_client_cert_auth_without_a_ca_causes_a_warning() -> None:
+def test_client_cert_auth_requires_a_ca_but_allows_mixed_urls() -> None:
     """Without the flag, all authorities of the system count."""
-    line = "-cert-file c -key-file k -client-cert-auth -listen-client-urls https://a:1"
-    config = parse([*line.split(), "-advertise-client-urls", "https://a:1", "-data-dir", "d"], {})
-    assert [note.text for note in config.notes if note.level == logging.WARNING] == [
-        "--client-cert-auth without --trusted-ca-file accepts any certificate from a public CA;"
-        " set --trusted-ca-file"
-    ]
+    line = "-cert-file c -key-file k -client-cert-auth -advertise-client-urls https://a:1"
+    argv = [*line.split(), "-listen-client-urls", "https://a:1,http://127.0.0.1:2"]
+    assert "from a public CA; set --trusted-ca-file" in error_of(*argv)
+    assert parse([*argv, "-trusted-ca-file", "t"], {}).client_tls.client_cert_auth
 
 
 @pytest.mark.parametrize(

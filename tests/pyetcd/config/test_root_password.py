@@ -74,7 +74,7 @@ def test_files_take_precedence_and_empty_variables_are_ignored(tmp_path: Path) -
     environ = {"ETCD_ROOT_PASSWORD": "value", "ETCD_ROOT_PASSWORD_FILE": str(bitnami)}
     assert read([], **environ) == b"bitnami"
     assert read([], **environ, ETCD_INITIAL_ROOT_PASSWORD_FILE=str(own)) == b"own"
-    assert read([], ETCD_ROOT_PASSWORD="", ETCD_ROOT_PASSWORD_FILE="") is None
+    assert read([], ETCD_ROOT_PASSWORD="", ALLOW_NONE_AUTHENTICATION="yes") is None
 
 
 def test_configuration_neither_shows_nor_complains_about_the_password() -> None:
@@ -119,8 +119,11 @@ def test_empty_variable_of_the_flag_is_an_empty_password(value: str) -> None:
 
 
 @pytest.mark.parametrize("variable", ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"])
-def test_empty_bitnami_variable_causes_a_warning_unless_there_is_a_password(variable: str) -> None:
-    warning = f"{variable} is empty, so a new cluster has NO AUTHENTICATION"
-    assert warning in repr(parse([], {variable: ""}).notes)
-    assert warning not in repr(parse([], {}).notes)
-    assert warning not in repr(parse([f"{FLAG}=file"], {variable: ""}).notes)
+def test_empty_bitnami_variable_creates_no_cluster_unless_that_is_allowed(variable: str) -> None:
+    for allowed in ("", "no"):
+        with pytest.raises(ConfigError, match=f"{variable}: the password is empty"):
+            read([], **{variable: ""}, ALLOW_NONE_AUTHENTICATION=allowed)
+    for allowed in ("yes", "True", "1"):
+        assert read([], **{variable: ""}, ALLOW_NONE_AUTHENTICATION=allowed) is None
+    assert not parse([], {variable: ""}).expects_auth  # An existing open cluster keeps serving.
+    assert parse([f"{FLAG}=file"], {variable: "", "ALLOW_NONE_AUTHENTICATION": "1"}).expects_auth

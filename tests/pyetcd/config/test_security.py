@@ -41,7 +41,7 @@ def expected_files(fields: set[str], port: str, *, has_tls: bool) -> TlsFiles | 
     )
     own = fields & {"cert_file", "key_file"}
     if own and port == "client" and not has_tls:
-        return TlsFiles()
+        return None if files.client_cert_auth else TlsFiles()
     if "self_signed" in fields and has_tls and not own:
         cert, key = (f"/d/fixtures/{port}/{name}.pem" for name in ("cert", "key"))
         files = files._replace(cert_file=cert, key_file=key, self_signed=SelfSigned(("a",), 1))
@@ -51,7 +51,7 @@ def expected_files(fields: set[str], port: str, *, has_tls: bool) -> TlsFiles | 
         not files.cert_file and (has_tls or files.client_cert_auth),
         fields >= {"allowed_names", "allowed_hosts"},
         fields & {*LIMITS} and not (files.cert_file and trust),
-        port == "peer" and has_tls and trust == {"client_cert_auth"},
+        has_tls and trust == {"client_cert_auth"},
     )
     return None if any(problems) else files
 

@@ -210,23 +210,40 @@ async def test_member_that_sets_the_password_warns_only_if_that_takes_long(
 
 @pytest.mark.slow
 @virtual
-async def test_existing_open_cluster_stays_open(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
+async def test_member_with_a_password_serves_an_open_cluster_only_once_it_has_a_root(
+    tmp_path: Path,
 ) -> None:
     async with Site(tmp_path, 3) as site:
         first, second, late = site.machines
         configure(site, ["", "", "a"], NEW)
         assert await serve(site, first, second) == ""
-        assert await serve(site, late) == ""
-        assert "authentication is disabled: --initial-root-password-file" in caplog.text
-        await stop(site)
-        configure(site, "aaa")
+        late.start()
+        await asyncio.sleep(20)
+        assert late.server is not None
+        assert not late.server.is_ready
+        for way_out in ("remove that setting", "pyetcdctl auth enable"):
+            assert way_out in late.server.readiness.reason
+        assert accepted_password(first) == ""
+        await apply(first, v3_commands.AddUser("root", None))
+        assert await site.wait(lambda: late.server is not None and late.server.is_ready)
+
+
+@pytest.mark.slow
+@virtual
+async def test_open_cluster_serves_only_with_no_password_or_an_empty_one(
+    tmp_path: Path,
+) -> None:
+    async with Site(tmp_path, 1) as site:
+        (machine,) = site.machines
+        configure(site, [""], NEW)
         assert await serve(site) == ""
-        await second.wipe()
-        assert await serve(site) == ""
         await stop(site)
-        first.flags.append("--force-new-cluster")
-        assert await serve(site, first) == ""
+        configure(site, "a", NEW)
+        machine.start()
+        assert not await site.wait(lambda: bool(machine.server and machine.server.is_ready), 20)
+        await stop(site)
+        machine.flags[-1] = "--initial-root-password-file="
+        assert await serve(site) == ""
 
 
 @pytest.mark.slow

@@ -23,7 +23,7 @@ def restarted(**changes: Any) -> Any:
         "member_id": 1,
         "raft_index": 0,
         "leader_changes": 0,
-        "config": SimpleNamespace(root_password=None),
+        "config": SimpleNamespace(expects_auth=False),
         "cluster": SimpleNamespace(members={1: SimpleNamespace(client_urls=("url",))}),
     }
     return SimpleNamespace(**server | changes)
@@ -52,7 +52,7 @@ def test_member_must_have_caught_up_once_or_be_founding_its_cluster(urls) -> Non
     recovered = raft.Recovered(b"", raft.HardState(1, 0, 0), None, [])
     for has_password, is_enabled, is_founder, saw_leader in product((False, True), repeat=4):
         server, auth = restarted(leader_changes=int(saw_leader)), V3Auth()
-        server.config.root_password = "secret" if has_password else None
+        server.config.expects_auth = has_password
         server.cluster.members, auth.enabled = members, is_enabled
         users = KnownUsers(server, auth, recovered, may_be_founder=is_founder)
         is_current = bool(urls) or (is_founder and not saw_leader)

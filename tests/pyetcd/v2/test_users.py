@@ -19,6 +19,7 @@ from pyetcd.v2.commands import (
     UpdateUser,
 )
 from pyetcd.v2.shared_root import LOCKED, SharedRoot, open_only_to_root
+from pyetcd.v2.store import Store
 from pyetcd.v2.users import AuthError, BadAuth, User, V2Auth, Written
 from tests.pyetcd.server.applied import captured, change_auth
 
@@ -459,7 +460,7 @@ def test_api_that_is_open_only_to_root_has_no_guests_and_follows_roots_password(
     auth = open_only_to_root(v3_hash)
     assert (auth.enabled, auth.admits_guests) == (True, False)
     assert auth.password_hash("root") == (v3_hash or LOCKED)
-    assert SharedRoot(auth).follow(v3_hash, "new") == UpdateUser("root", "new", (), ())
+    assert SharedRoot(auth, Store()).follow(v3_hash, "new") == UpdateUser("root", "new", (), ())
 
 
 @pytest.mark.parametrize("roles", ["root", [1], ["a", 1]])

@@ -103,6 +103,8 @@ def test_restoring_up_to_a_gap_needs_an_operator_and_exits_with_status_1(
         read_member(StorageConfig(tmp_path / directory)).identity for directory in "12"
     )
     assert first == second
+    with pytest.raises(BackupError, match="would be open despite its root password"):
+        restore_newest(copy, Target("a", tmp_path / "3"), IDENTITY, expects_auth=True)
     restore_newest(copy, Target("a", tmp_path / "3"), IDENTITY)
     assert read(tmp_path / "3")[2].store.key_count == 3
 

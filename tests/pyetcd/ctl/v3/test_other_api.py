@@ -70,11 +70,23 @@ def test_missing_v2_key_points_to_a_matching_v3_key(
 
 
 @pytest.mark.slow
+def test_auth_enable_closes_an_unused_v2_api_until_auth_disable(ctl: Ctl) -> None:
+    assert ctl("user add root:pw")[0] == 0
+    for _ in range(2):
+        assert ctl("auth enable") == (0, "Authentication Enabled\n", "")
+        assert "Insufficient credentials" in ctl("set color red")[2]
+        assert ctl("--user root:pw ls")[0] == 0
+        assert ctl("--user root:pw auth disable")[0] == 0
+        assert ctl("ls")[0] == 0
+    assert ctl("set color red")[0] == 0
+
+
+@pytest.mark.slow
 @pytest.mark.every_build
 def test_auth_enable_warns_that_v2_keys_stay_unprotected(
     ctl: Ctl, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert ctl("user add root:pw")[0] == 0
+    assert ctl("set lock held")[0] == ctl("rm lock")[0] == ctl("user add root:pw")[0] == 0
     assert ctl("auth enable") == (0, "Authentication Enabled\n", f"Warning: {V2_IS_OPEN}\n")
     assert V2_IS_OPEN in caplog.text
     monkeypatch.setenv("ETCDCTL_API", "2")

@@ -484,8 +484,8 @@ class _Cluster:
     def users(self, view: View) -> tuple[str, ...]:
         return tuple(self._lab.world.passwords) if view.is_serving else ()
 
-    def lacks_authentication(self) -> bool:
-        return not self._lab.world.has_authentication
+    def lacks_root(self, view: View) -> bool:
+        return bool(view.ready) and not self._lab.world.has_authentication
 
     def certificate(self, url: str) -> bytes:
         for host, process in self._lab.world.running():

@@ -98,13 +98,13 @@ def test_a_machines_member_has_its_name_or_else_its_address_and_no_name() -> Non
         assert View((Probe("", 1, 1, 1, True, members),)).member(machine) == expected
 
 
-def test_only_a_member_without_authentication_is_reported_as_open(etcd: Server, read: Read) -> None:
-    cluster = Cluster(read, ["http://127.0.0.1:1", *etcd.endpoints])
-    assert cluster.lacks_authentication()
+def test_root_is_missing_only_if_a_ready_member_says_so(etcd: Server, read: Read) -> None:
+    cluster = Cluster(read, etcd.endpoints)
+    view = cluster.view()
+    assert cluster.lacks_root(view)
+    assert not cluster.lacks_root(View())
     etcd.client.user_add("root", "secret")
-    etcd.client.user_grant_role("root", "root")
-    etcd.client.auth_enable()
-    assert not cluster.lacks_authentication()
+    assert not cluster.lacks_root(view)
 
 
 def test_a_change_goes_through_a_ready_member(etcd: Server, url: str, read: Read) -> None:

@@ -3,6 +3,7 @@
 The tasks in test_interruptions.py show that none of them hinders an ordinary run.
 """
 
+import re
 import shutil
 from datetime import timedelta
 from pathlib import Path
@@ -693,11 +694,29 @@ def test_a_restore_is_not_repeated_once_its_members_may_have_accepted_writes(lab
 
 
 @pytest.mark.slow
-def test_a_restore_warns_if_it_has_disabled_authentication(lab: Lab) -> None:
+def test_a_restore_fails_if_the_previous_release_has_opened_the_cluster(lab: Lab) -> None:
     lab.deploy(1)
-    assert "authentication is disabled" not in lab.apply("--restore").output
+    lab.apply("--restore")
     lab.world.has_authentication = False
-    assert "authentication is disabled" in lab.apply("--restore").output
+    assert "has no root user" in lab.fail("--restore").output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("way_out", ["close", "stay open"])
+def test_no_member_with_a_password_is_restarted_in_a_cluster_without_root(
+    lab: Lab, way_out: str
+) -> None:
+    lab.deploy(3)
+    lab.world.has_authentication = False
+    lab.set("ETCD_MAX_BACKUPS=5")
+    assert "pyetcdctl auth enable; to keep it open, remove ETCD_INITIAL_ROOT" in lab.refuse()
+    if way_out == "close":
+        lab.world.has_authentication = True
+    else:
+        shared = ADMIN / "shared.env"
+        shared.write_text(re.sub("ETCD_INITIAL_ROOT_PASSWORD_FILE=.*", "", shared.read_text()))
+        assert "--enable-auth requires" in lab.refuse("--restore --enable-auth")
+    lab.apply()
 
 
 @pytest.mark.slow

@@ -42,7 +42,7 @@ def cluster_with(v2_hash: str, v3_hash: str | None, size: int = 1) -> SimulatedC
 def change_password(
     cluster: SimulatedCluster, member: SimulatedMember, user: str = "root"
 ) -> RecordedCall:
-    v2_root = SharedRoot(member.state.auth)
+    v2_root = SharedRoot(member.state.auth, member.state.store)
     client = Client(cluster, member, passwords=SaltedPasswords(), v2_root=v2_root)
     request = AuthUserChangePasswordRequest(user, "new")
     return client.begin("Auth.UserChangePassword", request, common_name="root")

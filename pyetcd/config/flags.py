@@ -185,8 +185,8 @@ max-weekly-backups NUMBER 4
 cors TEXT
     comma-separated origins allowed to make cross-origin (CORS) requests; * allows all
 host-whitelist TEXT *
-    comma-separated host names accepted in requests without TLS, as a defence against DNS rebinding;
-    * allows all
+    comma-separated host names accepted in requests without TLS; * allows all, except that browsers
+    must use an IP address, a member's name or a listed one, as a defence against DNS rebinding
 """)
 
 _CLUSTERING = read_rows(f"""

@@ -6,12 +6,13 @@ A form submitted by the page still takes effect, however, so this module rejects
 writes. All members' origins are allowed, because each member's web UI shows the whole cluster.
 
 With DNS rebinding, a foreign page's host name resolves to this server, so the page's requests
-appear to be same-origin. A page may therefore write only if this server recognizes the host name.
-Browsers send v3 GET requests without an Origin header, so the Host header is checked instead.
+appear to be same-origin. Without TLS, a browser is therefore served only under a host name that
+this server recognizes, whatever the route. Other programs may use any name.
 
 Responses to allowed origins carry the same CORS headers as in etcd 2.3.8.
 """
 
+import re
 from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final, NamedTuple
@@ -32,7 +33,11 @@ _HEAD: Final = (
 _REFUSAL: Final = (
     b"web pages of %b may not write here; to allow that, start this server with --cors=%b"
 )
-_UNKNOWN_HOST: Final = b"unknown host name; use POST, or add the name to --host-whitelist"
+_UNKNOWN_HOST: Final = (
+    b"browsers may not use this host name; use an IP address, or start this server with"
+    b" --host-whitelist='*,NAME'"
+)
+_BROWSER_ENGINE: Final = re.compile(rb"AppleWebKit|Gecko")
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 
@@ -41,13 +46,10 @@ def wrap(
     origins: frozenset[str],
     hosts: frozenset[str],
     member_urls: Callable[[], Iterable[str]] = lambda: (),
-    has_v3_auth: Callable[[], bool] = lambda: False,
 ) -> Handler:
     """Wrap a handler so that it checks the Origin and Host headers.
 
-    `member_urls` returns the client URLs of all members, and is omitted in proxy mode. While
-    `has_v3_auth` returns true, v3 GET requests skip the DNS rebinding check, because they then
-    require an auth token, which a foreign page does not have.
+    `member_urls` returns the client URLs of all members, and is omitted in proxy mode.
     """
     if ANY in origins:
         head = _HEAD % ANY.encode()
@@ -59,32 +61,59 @@ def wrap(
         return _check_hosts(handle_any, hosts)
     allowed = frozenset(map(_encode, origins))
 
-    def may_be_rebound(request: Request) -> bool:
-        host = _site("//" + (request.header(b"host") or b"localhost").decode("latin-1")).host
-        members = [_site(url) for url in member_urls()]
-        return not (request.is_secure or has_v3_auth() or _is_known(host, hosts, members))
+    names = hosts | {_site(origin).host for origin in origins}
+    guarded = refuse_rebinding(handler, names, member_urls)
 
     def handle(request: Request) -> None:
-        if request.path[:4] == b"/v3/" and request.method == b"GET" and may_be_rebound(request):
-            error(request, 403, _UNKNOWN_HOST)
-            return
         origin = request.header(b"origin")
         if origin is None:
-            handler(request)
+            guarded(request)
             return
         site, members = _site(origin.decode("latin-1")), [_site(url) for url in member_urls()]
         if origin in allowed or site in members:
             # The origin is safe to echo, because the request parser rejects control characters.
             request.add_head(_HEAD % origin)
-        elif request.method not in SAFE_METHODS:
+            handler(request)
+            return
+        if request.method not in SAFE_METHODS:
             # TLS rules out DNS rebinding, because the certificate must match the host name.
             is_known = request.is_secure or _is_known(site.host, hosts, members)
             if not is_known or not _is_own(origin, request):
                 error(request, 403, _REFUSAL % (origin, origin))
                 return
-        handler(request)
+        guarded(request)
 
     return _check_hosts(handle, hosts)
+
+
+def refuse_rebinding(
+    handler: Handler,
+    hosts: frozenset[str] = frozenset(),
+    own_urls: Callable[[], Iterable[str]] = lambda: (),
+) -> Handler:
+    """Wrap a handler so that browsers reach it only by an address or by one of these names."""
+
+    def handle(request: Request) -> None:
+        # TLS rules out DNS rebinding, because the certificate must match the host name.
+        if not request.is_secure and _is_from_browser(request):
+            host = _site("//" + (request.header(b"host") or b"localhost").decode("latin-1")).host
+            if not _is_known(host, hosts, [_site(url) for url in own_urls()]):
+                error(request, 403, _UNKNOWN_HOST)
+                return
+        handler(request)
+
+    return handle
+
+
+def _is_from_browser(request: Request) -> bool:
+    """Return whether a request has a browser's headers, which a page cannot get rid of."""
+    if request.header(b"accept-language") is None:
+        return _BROWSER_ENGINE.search(request.header(b"user-agent") or b"") is not None
+    # Node.js sends Accept-Language too, and the first of these headers. A browser sends both or
+    # neither, and does not let a page set them.
+    return (
+        request.header(b"sec-fetch-mode") is None or request.header(b"sec-fetch-site") is not None
+    )
 
 
 def allow_options(routes: Iterable[Route], other_paths: Handler = not_found) -> list[Route]:

@@ -244,6 +244,11 @@ def request_headers(request: Request) -> list[tuple[str, str]]:
             # Drop Origin: the proxy has already checked it, and it won't match the server's host.
             continue
         text = value.strip().decode("utf-8", "replace")
+        # The proxy has checked a browser's host name. The server would check the proxy's choice.
+        if name == b"accept-language":
+            continue
+        if name == b"user-agent" and text.startswith("Mozilla/"):
+            text = text.partition(" ")[0]
         if name == b"x-forwarded-for":
             forwarded.append(text)
         else:

@@ -222,7 +222,9 @@ class Proxy:
             take_http2=None if readonly else self._tunnels.take_over,
         )
         pages = [Route(path, {b"GET": self._forwarder.handle}) for path in PAGES]
-        self._metrics = Listener(Router(pages), clock=time.time)
+        self._metrics = Listener(
+            cors.refuse_rebinding(Router(pages), host_whitelist), clock=time.time
+        )
         self._refreshing: asyncio.Task[None] | None = None
 
     @classmethod

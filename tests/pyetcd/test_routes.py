@@ -9,6 +9,8 @@ from http.client import HTTPConnection
 
 import pytest
 
+from pyetcd.http import Route, Router
+from pyetcd.member import listeners
 from pyetcd.member.pages import PAGES, Page, Ports
 from pyetcd.testing import Server
 from pyetcd.v3.methods import METHODS
@@ -32,6 +34,16 @@ def has_secrets(text: str) -> bool:
     return "secret-" in text or KEY in text
 
 
+def port_flags(ports: dict[Ports, int]) -> list[str]:
+    peer_url = f"http://127.0.0.1:{ports[Ports.PEER]}"
+    return [
+        f"--listen-metrics-urls=http://127.0.0.1:{ports[Ports.METRICS]}",
+        f"--listen-peer-urls={peer_url}",
+        f"--initial-advertise-peer-urls={peer_url}",
+        f"--initial-cluster=default={peer_url}",
+    ]
+
+
 @pytest.fixture(scope="module")
 def ports() -> dict[Ports, int]:
     return {Ports.METRICS: free_port(), Ports.PEER: free_port()}
@@ -40,14 +52,10 @@ def ports() -> dict[Ports, int]:
 @pytest.fixture(scope="module")
 def server(ports) -> Iterator[Server]:
     """A member without authentication, which remembers every request as a slow one."""
-    peer_url = f"http://127.0.0.1:{ports[Ports.PEER]}"
     with Server(
         "--warning-unary-request-duration=1ns",
         "--warning-apply-duration=1ns",
-        f"--listen-metrics-urls=http://127.0.0.1:{ports[Ports.METRICS]}",
-        f"--listen-peer-urls={peer_url}",
-        f"--initial-advertise-peer-urls={peer_url}",
-        f"--initial-cluster=default={peer_url}",
+        *port_flags(ports),
     ) as server:
         send(server.port, "POST", "/v3/kv/put", {"key": KEY, "value": KEY})
         send(server.port, "POST", "/v3/auth/user/add", {"name": "secret-user", "password": "pw"})
@@ -70,13 +78,33 @@ def test_web_ui_is_served_only_on_its_ports_and_has_no_secrets(
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("path", [*METHOD_PATHS, *(page.path for page in PAGES)])
-def test_cross_origin_page_cannot_write_or_read_secrets(server, path: str):
+def test_cross_origin_page_cannot_write(server, path: str):
     foreign = f"foreign.example:{server.port}"
     for verb in ("POST", "PUT"):
         assert send(server.port, verb, path, {}, Origin=f"http://{foreign}")[0] == 403
         # After DNS rebinding, the page and the member seem to have the same origin.
         assert send(server.port, verb, path, {}, Origin=f"http://{foreign}", Host=foreign)[0] == 403
-    assert not has_secrets(send(server.port, "GET", path, Host=foreign)[1])
+
+
+@pytest.mark.slow
+@pytest.mark.sources_only("replaces the router")
+def test_no_route_of_any_port_serves_a_browser_under_a_foreign_name(monkeypatch):
+    tables: list[list[Route]] = []
+
+    def recording(routes: list[Route]) -> Router:
+        tables.append(routes)
+        return Router(routes)
+
+    monkeypatch.setattr(listeners, "Router", recording)
+    metrics, peer = free_port(), free_port()
+    with Server(*port_flags({Ports.METRICS: metrics, Ports.PEER: peer})) as server:
+        assert b"/v2/admin/snapshot" in [route[0] for route in tables[0]]
+        browser = {"Host": "foreign.example", "Accept-Language": "en"}
+        for port, routes in zip((server.port, metrics, peer), tables, strict=True):
+            for path, _, _ in routes:
+                status, text = send(port, "GET", path.decode(), **browser)
+                assert (status, "host name" in text) == (403, True), path
+        assert send(server.port, "GET", "/v2/keys", Host="foreign.example")[0] == 200
 
 
 @pytest.mark.slow

@@ -10,6 +10,7 @@ A member that starts with `--force-new-cluster` announces its claim on the peer 
 import asyncio
 import json
 from collections.abc import Iterable
+from functools import partial
 from random import Random
 from typing import Any, Final, NoReturn, Self, cast
 
@@ -18,7 +19,7 @@ from pyetcd.base.parsers.urls import address, is_secure
 from pyetcd.base.system import real_time as time
 from pyetcd.base.tasks import Tasks
 from pyetcd.config import Config
-from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Limits, Listener, Request, Route, Router
+from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Limits, Listener, Request, Route, Router, cors
 from pyetcd.http.ports import Port, serve
 from pyetcd.http.streams import Http2Stream, Streams
 from pyetcd.http.tls_port import PeerNetwork
@@ -75,12 +76,14 @@ class WaitingPorts:
             Route(b"/", {None: self._answer_client}),
         ]
         limits = Limits(connections=MAX_CONNECTIONS)
+        urls = (*config.advertise_client_urls, *config.initial_advertise_peer_urls)
+        guarded = partial(cors.refuse_rebinding, hosts=config.host_whitelist, own_urls=lambda: urls)
         self._clients = Listener(
-            Router(routes), clock=time.time, limits=limits, open_stream=_refuse_grpc
+            guarded(Router(routes)), clock=time.time, limits=limits, open_stream=_refuse_grpc
         )
         members = Route(b"/members", {b"GET": self._answer_members}, b"GET")
         report = Route(b"/report", {b"GET": self._answer_report}, b"GET")
-        self._pages = Listener(Router([members, report]), clock=time.time, limits=limits)
+        self._pages = Listener(guarded(Router([members, report])), clock=time.time, limits=limits)
         self._peers = PeerListener(
             self._local(),
             check_hello=self._refuse,

@@ -168,7 +168,8 @@ def test_host_name_must_be_in_whitelist(host, status):
     ("host", "settings", "status"),
     [
         ("foreign.example:2379", {}, 403),
-        ("foreign.example:2379", {"has_v3_auth": lambda: True}, 200),
+        ("foreign.example:2379", {"hosts": frozenset({"*"})}, 403),
+        ("etcd.example", {"origins": frozenset({"https://etcd.example"})}, 200),
         ("etcd.example:2379", {"member_urls": lambda: ["http://etcd.example:2379"]}, 200),
         ("etcd.example", {"hosts": frozenset({"etcd.example"})}, 200),
         ("LOCALHOST:2379", {}, 200),
@@ -176,21 +177,37 @@ def test_host_name_must_be_in_whitelist(host, status):
         ("[fd00::1]:2379", {}, 200),
     ],
 )
-def test_v3_get_request_needs_a_known_host_name(host, settings, status):
+def test_browser_needs_a_known_host_name(host, settings, status):
     """After DNS rebinding, the GET of a foreign page has that page's host name and no Origin."""
-    handler = cors.wrap(answer_with(200), frozenset(), **{"hosts": frozenset(), **settings})
-    sent = request("GET", "/v3/maintenance/slow", headers=[f"Host: {host}"], version="1.0")
+    defaults = {"origins": frozenset(), "hosts": frozenset()}
+    handler = cors.wrap(answer_with(200), **defaults | settings)
+    sent = request("GET", "/", headers=[f"Host: {host}", "Accept-Language: en"], version="1.0")
     assert Wire(handler).send(sent).response().status == status
+
+
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [
+        (["User-Agent: Mozilla/5.0 (X11) AppleWebKit/537.36 Chrome/140"], 403),
+        (["User-Agent: node", "Accept-Language: *"], 403),
+        (["User-Agent: curl", "Accept-Language:"], 403),
+        (["Accept-Language: en", "Sec-Fetch-Mode: cors", "Sec-Fetch-Site: same-origin"], 403),
+        (["User-Agent: node", "Accept-Language: *", "Sec-Fetch-Mode: cors"], 200),
+        (["User-Agent: Mozilla/5.0 (Windows NT 10.0) WindowsPowerShell/5.1"], 200),
+        (["User-Agent: Go-http-client/1.1", "Accept-Encoding: gzip"], 200),
+        ([], 200),
+    ],
+)
+def test_programs_may_use_any_host_name_but_a_page_cannot_pose_as_one(headers, status):
+    sent = request("GET", "/v2/keys", headers=["Host: etcd:2379", *headers], version="1.0")
+    assert Wire(wrap(answer_with(200))).send(sent).response().status == status
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("tls", [False, True])
-@pytest.mark.parametrize("has_auth", [False, True])
-def test_origin_must_match_in_scheme_host_and_port(tls, has_auth):
+def test_origin_must_match_in_scheme_host_and_port(tls):
     members, listed = ["http://localhost:1", "http://member:1"], "http://listed:1"
-    handler = cors.wrap(
-        answer_with(200), frozenset([listed]), frozenset(), lambda: members, lambda: has_auth
-    )
+    handler = cors.wrap(answer_with(200), frozenset([listed]), frozenset(), lambda: members)
     known = ["localhost", "member", "10.0.0.1"]
     names = [*known, "listed", "member.example", "a.member", "notlocalhost"]
     pages = [
@@ -199,13 +216,15 @@ def test_origin_must_match_in_scheme_host_and_port(tls, has_auth):
     ]
     for name, origin, method in product([None, *names], [None, *pages], ["GET", "POST"]):
         headers = ([f"Host: {name}:1"] if name else []) + ([f"Origin: {origin}"] if origin else [])
-        sent = request(method, "/v3/kv/range", headers=headers, version="1.0")
+        sent = request(
+            method, "/v3/kv/range", headers=[*headers, "Accept-Language: en"], version="1.0"
+        )
         response = Wire(handler, tls=tls).send(sent).response()
         is_trusted, is_known = origin in (*members, listed), tls or name in (None, *known)
-        if method == "GET":
-            is_served = is_known or has_auth
+        if method == "GET" or not origin:
+            is_served = is_trusted or is_known or name == "listed"
         else:
-            is_served = not origin or is_trusted or (is_known and origin.endswith(f"//{name}:1"))
+            is_served = is_trusted or (is_known and origin.endswith(f"//{name}:1"))
         assert response.status == (200 if is_served else 403), sent
         assert bool(allowance(response)) == (is_served and is_trusted), sent
 

@@ -17,7 +17,6 @@ from pyetcd.proxy.commands import start_grpc_proxy
 from pyetcd.proxy.discovery.options import read_options
 from pyetcd.proxy.discovery.service import DiscoveryService
 from pyetcd.testing.certificates import Authority
-from pyetcd.v3.machine.commands import DisableAuth
 from raft import PeerRejected
 from raft.transport.addresses import close_ports
 from raft.transport.handshake import Hello
@@ -235,19 +234,6 @@ async def test_waiting_member_reports_every_url_of_every_member_that_has_dialed_
                 await network.ask(site.urls["peer"], Hello(number, number, 9, "", tuple(own)))
         (page,) = await look([site.urls["peer"]], network, timeout_seconds=60)
     assert page.dialers == tuple(urls)
-
-
-@pytest.mark.slow
-@in_loop
-async def test_unknown_host_names_are_refused_whenever_v3_requires_no_login(tmp_path):
-    install(path := tmp_path / "password", b"secret")
-    world = World(tmp_path, 1, "--data-dir=memory:", "--bcrypt-cost=4")
-    member, results = await world.start(0, f"--initial-root-password-file={path}"), []
-    assert b"user name is empty" in (await world.ask("GET", "/v3/maintenance/slow"))[1]
-    member.server.propose(DisableAuth(), results.append)
-    await until(lambda: results)
-    assert b"unknown host name" in (await world.ask("GET", "/v3/maintenance/slow"))[1]
-    await member.abort()
 
 
 @pytest.mark.slow

@@ -90,6 +90,8 @@ async def test_proxy_that_fails_to_start_closes_its_port(tmp_path: Path) -> None
         (["-cors=http://a"], request("PUT", headers=[*CLOSE, "Origin: http://a"]), True),
         (["-cors=http://b"], request("PUT", headers=[*CLOSE, "Origin: http://a"]), False),
         (["-host-whitelist=other"], request("GET", headers=CLOSE), False),
+        ([], request("GET", headers=[*CLOSE, "Accept-Language: en"]), False),
+        (["-host-whitelist=*,x"], request("GET", headers=[*CLOSE, "Accept-Language: en"]), True),
         (["-proxy=readonly"], request("GET", headers=CLOSE), True),
         (["-proxy=readonly"], request("POST", "/v3/kv/txn", headers=CLOSE), False),
         ([], HTTP2_PREFACE, True),

@@ -45,6 +45,10 @@ def test_lock_file_covers_and_satisfies_pyproject(python: str, system: str) -> N
         assert name not in locked or locked[name] in requirement.specifier, requirement
 
 
+def test_no_upper_bound_holds_back_an_application() -> None:
+    assert {bound.operator for line in RUNTIME for bound in Requirement(line).specifier} == {">="}
+
+
 def test_intel_macs_do_not_hold_back_other_systems() -> None:
     mac, linux = (
         locked_versions(sys_platform=system, platform_machine="x86_64")

@@ -26,6 +26,15 @@ def is_in_git(path: Path) -> bool:
     return any(probe.exists(folder / ".git") for folder in (resolved, *resolved.parents))
 
 
+def would_commit(folder: Path, path: Path) -> bool:
+    """Return whether a file below `folder` is in a repository that is not known to ignore it."""
+    try:
+        _run(folder, "check-ignore", "--quiet", str(path.relative_to(folder)))
+    except GitError:
+        return True
+    return False
+
+
 def is_shallow(folder: Path) -> bool:
     return _run(folder, "rev-parse", "--is-shallow-repository").strip() == b"true"
 

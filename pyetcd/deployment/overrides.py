@@ -9,9 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.base.system import probe
-from pyetcd.deployment import InitError, settings
+from pyetcd.deployment import InitError, git, settings
 from pyetcd.deployment.draft import Draft, digest
-from pyetcd.deployment.git import is_in_git
 from pyetcd.deployment.layout import (
     GENERATED_SETTINGS,
     GITIGNORE,
@@ -230,21 +229,22 @@ class MemberSettings:
                         f" of the files that are read in {self._admin}: {names}."
                     )
                 continue
-            if path != self._secrets_file:
-                self._review_secrets(path)
             distinct = dict.fromkeys(settings.assignments(self._draft.require(path), path))
             for name, count in Counter(name for name, _ in distinct).items():
                 if count > 1:
                     self._draft.note(f"{path} sets {name} more than once; the last line counts.")
 
-    def _review_secrets(self, path: Path) -> None:
-        names = self._secret_names(self._read(path))
-        is_ignored = probe.exists(self._root / GITIGNORE) and not probe.exists(self._admin / ".git")
-        if names and not is_ignored and is_in_git(self._admin):
-            self._draft.note(
-                f"Warning: git would commit {', '.join(names)} with {path}; move secrets to"
-                f" {self._secrets_file}, which it ignores."
-            )
+    def require_private_secrets(self) -> None:
+        """Raise InitError if git would commit a secret with the settings."""
+        if probe.exists(self._root / GITIGNORE) and not probe.exists(self._admin / ".git"):
+            return
+        for path in (self._shared_file, *map(self._overrides_file, self.machines)):
+            names = self._secret_names(self._read(path))
+            if names and git.would_commit(self._admin, path):
+                raise InitError(
+                    f"git would commit {', '.join(names)} with {path}; move secrets to"
+                    f" {self._secrets_file}, which it ignores"
+                )
 
     def _secret_names(self, variables: Variables) -> list[str]:
         marked = self.secrets

@@ -66,6 +66,19 @@ def needs_build(desired: Desired, installed: Installed) -> bool:
     return not installed.version or desired.release not in ("", installed.text("release"))
 
 
+def may_roll_back(desired: Desired, installed: Installed) -> bool:
+    """Return whether the program is replaced with one whose name shows no later version."""
+    if not installed.version or not needs_build(desired, installed):
+        return False
+    names = " ".join(name for name in desired.program if name.startswith("pyetcd"))
+    return _version_in(names) <= _version_in(installed.version)
+
+
+def _version_in(text: str) -> list[int]:
+    found = re.search(r"\d+(\.\d+)+", text)
+    return [*map(int, found[0].split("."))] if found else []
+
+
 def needs_restart(desired: Desired, installed: Installed) -> bool:
     """Return whether a running member must be restarted for more than a new member list."""
     return (

@@ -239,6 +239,9 @@ class Run:
             self._require_majority(survey.installed, "the folder was not applied")
             steps = make_plan(survey, allow_downtime=self._options.allow_downtime)
             self._require_root(survey, steps)
+            is_rollback = any(changes.may_roll_back(*found) for found in survey.reachable)
+            if not is_rollback and not self._has_changed:
+                self._folder.settings.require_private_secrets()
             self._check_links(survey, steps)
         except InitError as error:
             self._only_revoke(survey, error)

@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.deployment import command
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.layout import RECORD
-from tests.pyetcd.deployment.apply.lab import Lab
+from tests.pyetcd.deployment.apply.lab import Lab, source
 from tests.pyetcd.deployment.apply.model import ADMIN, ETC
 from tests.pyetcd.deployment.apply.team import commit, git
 
@@ -159,12 +160,28 @@ def test_git_gets_no_secret_from_any_folder(lab: Lab) -> None:
     assert ADMIN / "shared.env" in tracked
     for secret in (b"PRIVATE KEY", b"hunter2", (ADMIN / "root-password").read_bytes()):
         assert [path for path in tracked if secret in path.read_bytes()] == []
-    assert "git would commit" not in lab.init("renew")
+    lab.init("renew")
+
+
+def test_secrets_that_git_would_commit_block_all_but_a_restore_and_a_rollback(
+    lab: Lab, capsys: pytest.CaptureFixture[str]
+) -> None:
+    lab.deploy()
     lab.set("AWS_SESSION_TOKEN=hunter3")
-    assert "git would commit AWS_SESSION_TOKEN" in lab.init("renew")
+    git("init", ".")
+    lab.apply()  # The cluster's directory ignores everything.
+    git("init", str(ADMIN))
+    assert command.main(["renew"]) == 1
+    assert "git would commit AWS_SESSION_TOKEN" in capsys.readouterr().err
+    for flags in ("", source("1.10")):
+        assert "git would commit AWS_SESSION_TOKEN" in lab.refuse(flags)
+    lab.apply("--restore")
+    lab.apply(source("1.4"))
+    lab.set("shared.env", ".git/info/exclude")
+    lab.init("renew")
     lab.set("OTHER=hunter4", "secrets.env")
     lab.edit(1, "OTHER=hunter5")
-    assert "git would commit OTHER" in lab.apply("--allow-downtime --dry-run").output
+    assert "git would commit OTHER" in lab.refuse()
 
 
 def test_the_state_confirms_no_guess_at_a_secret(lab: Lab) -> None:

@@ -13,7 +13,7 @@ class Database(BaseModel, frozen=True):
     pool_size: int = 5
 
 
-class Config(BaseModel, frozen=True, hide_input_in_errors=True):
+class Config(BaseModel, frozen=True):
     greeting: str
     discount: float = 0
     blocked_users: list[str] = []

@@ -28,9 +28,10 @@ class InvalidSettings(ClientError):
     """The `parse` function of `settings` has rejected the keys.
 
     The message names the failing fields, but contains no values. The function's own exception,
-    which may, is the `__cause__`.
+    which may, is the attribute `original`, so that no traceback shows it.
     """
 
+    original: BaseException
     _reason: Reason
 
 
@@ -122,7 +123,7 @@ class LastGood[Parsed]:
                 f"the settings under {self.prefix!r} at revision {snapshot.revision} were rejected"
                 f" with {reason.error}{self._hint(snapshot.values)}{fields}"
             )
-            rejection.__cause__, rejection._reason = error, reason
+            rejection.original, rejection._reason = error, reason
             return rejection
         if self._parse is dict:
             self._warn_of_false(snapshot.values)

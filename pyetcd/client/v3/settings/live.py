@@ -149,7 +149,7 @@ class LiveSettings[T]:
             text = f"the settings did not reach {target} within {wait_seconds:g} s"
             raise TimeoutError(text) from None
         if (rejection := self._good.rejection) is not None:
-            raise copy.copy(rejection) from rejection.__cause__
+            raise copy.copy(rejection) from None
 
 
 class AsyncSettings[T](LiveSettings[T]):

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 import threading
+import traceback
 from contextlib import ExitStack
 from unittest.mock import Mock
 
@@ -100,7 +101,8 @@ def test_rejected_change_keeps_the_value_and_is_logged_once_without_it(server, s
                 config.wait_for(put("app/rate", "hunter2"))
         assert config.value == episode
         assert 0 < config.stale_seconds < 120
-        assert "hunter2" in str(config.error.__cause__)
+        assert "hunter2" in str(config.error.original)
+        assert "hunter2" not in "".join(traceback.format_exception(config.error))
         assert "hunter2" not in caplog.text + repr(config.error)
         assert caplog.text.count("keeping the last valid settings") == episode
         config.wait_for(put("app/rate", "2"))

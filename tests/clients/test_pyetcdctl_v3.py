@@ -20,7 +20,6 @@ from typing import TypeAlias
 import pytest
 
 from pyetcd.ctl.main import run
-from pyetcd.protocol.open_access import V2_IS_OPEN
 from pyetcd.testing import Server
 from scripts.harness.processes import wait_for
 from scripts.harness.real_etcd import ETCD, ETCDCTL, ETCDUTL, needs_etcd
@@ -209,8 +208,6 @@ def test_pyetcdctl_prints_the_same_as_etcdctl(
                 monkeypatch.setattr("sys.stdin", stdin)
                 code = run(["--endpoints", second.url, *TIMEOUTS, *shlex.split(words)])
             out, err = capfd.readouterr()
-            # etcdctl knows nothing of the v2 API.
-            err = err.replace(f"Warning: {V2_IS_OPEN}\n", "")
             # The next lines of an error are advice.
             ours = code, masked(out), masked(err).partition("\n")[0]
             assert ours == (*theirs[:2], theirs[2].partition("\n")[0]), line

@@ -9,6 +9,7 @@ This module must work with pytest 6, because even unrelated projects with an old
 from __future__ import annotations
 
 import logging
+import os
 import socket
 import sys
 import warnings
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 
     from pyetcd.testing import Cluster, Server
     from pyetcd.testing.application import Application
+    from pyetcd.testing.environment import Environment
     from pyetcd.testing.leaks import LeakCheck
 
 _FIXTURES: Final = {"etcd_server", "etcd_factory", "etcd_cluster_factory"}
@@ -43,6 +45,7 @@ _leak_checks: Final[dict[Server, LeakCheck]] = {}
 _with_programs: Final[WeakSet[pytest.Session]] = WeakSet()
 # The name of the `_WithSettings` plugin
 _WITH_SETTINGS: Final = "etcd_settings"
+_ISOLATION: Final = "etcd_isolation"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -108,6 +111,68 @@ class _WithSettings:
             _reset(etcd_server, request)
 
 
+class _Isolation:
+    """A plugin that leads the environment to a test's servers, including during its fixtures.
+
+    Hooks do this, because a fixture would miss the setup and teardown of those with a wider scope.
+    """
+
+    def __init__(self) -> None:
+        self._inherited: dict[str, str] = {}
+        self._environment: Environment | None = None
+        # The value of `etcd_server`, unless a project uses that name for something else
+        self._shared: Server | None = None
+
+    def isolate(self) -> Environment:
+        """Return the current test's environment, which hides the inherited variables."""
+        from pyetcd.testing.environment import Environment
+
+        self._environment = self._environment or Environment(self._inherited)
+        return self._environment
+
+    def pytest_collection_finish(self) -> None:
+        self._inherited = dict(os.environ)
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None]:
+        fixtures = getattr(item, "fixturenames", ())
+        if self._shared and "etcd_server" in fixtures:
+            self.isolate().lead_to([self._shared])
+        elif not _FIXTURES.isdisjoint({*fixtures} - {"etcd_server"}):
+            self.isolate()
+        yield
+        self.pytest_unconfigure()
+
+    def pytest_unconfigure(self) -> None:
+        if self._environment:
+            self._environment.close()
+            self._environment = None
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_fixture_setup(
+        self, fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
+    ) -> Generator[None, Result[object]]:
+        outcome = yield
+        if outcome.excinfo or "pyetcd.testing" not in sys.modules:
+            return
+        from pyetcd.testing import Server
+
+        if fixturedef.argname == "etcd_server" and isinstance(
+            value := outcome.get_result(), Server
+        ):
+            self._shared = value
+            self.isolate().lead_to([value])
+        elif (shared := self._shared) and fixturedef.scope != "function":
+            if "etcd_server" in fixturedef.argnames:
+                # This precedes the fixture's teardown, which may follow a test without a server.
+                request.addfinalizer(lambda: self.isolate().lead_to([shared]))
+
+
+def _isolate(request: pytest.FixtureRequest) -> Environment:
+    plugin: _Isolation = request.config.pluginmanager.getplugin(_ISOLATION)
+    return plugin.isolate()
+
+
 def _connect_application(config: pytest.Config, *, is_early: bool) -> None:
     """Start the server now if `etcd_settings` is set, and store the settings in it."""
     lines = config.getini("etcd_settings")
@@ -136,6 +201,7 @@ def _application(config: pytest.Config) -> Application | None:
 def pytest_configure(config: pytest.Config) -> None:
     # If a conftest.py loads this plugin, this is the first opportunity.
     _connect_application(config, is_early=False)
+    config.pluginmanager.register(_Isolation(), _ISOLATION)
     config.addinivalue_line(
         "markers", "etcd_faults(seed): delay or drop etcd's responses, and change leaders"
     )
@@ -232,6 +298,7 @@ def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Serve
     earlier_routes = list(etcd_server._routes)
     try:
         with _logged(), _faults(request, etcd_server):
+            _isolate(request).lead_to([etcd_server])  # Injected faults change the URL.
             yield etcd_server
         for route in etcd_server._routes:
             # A cut link hides that its client has closed a watch, which would look like a leak.
@@ -268,10 +335,14 @@ def etcd_cluster(
 ) -> Generator[Cluster]:
     """A new three-member cluster, which is shut down after the test.
 
-    Connect to `etcd_cluster.endpoints`.
+    Connect to `etcd_cluster.endpoints`. With the option `etcd_settings`, it has that file's keys.
     """
     cluster = etcd_cluster_factory()
+    if application := _application(request.config):
+        application.store(cluster.leader)
     with _faults(request, cluster):
+        if "etcd" not in request.fixturenames:
+            _isolate(request).lead_to(cluster.members)
         yield cluster
 
 
@@ -286,6 +357,7 @@ def etcd_factory(request: pytest.FixtureRequest) -> Generator[Callable[..., Serv
         def start(*flags: str, tls: bool = False) -> Server:
             server = started.enter_context(_make_server(request.config, *flags, tls=tls))
             _servers.setdefault(request.node, []).append(server)
+            _lead_to_first(request, [server])
             return server
 
         yield start
@@ -304,9 +376,16 @@ def etcd_cluster_factory(
         def start(size: int = 3, *flags: str, tls: bool = False) -> Cluster:
             cluster = started.enter_context(_make_cluster(request.config, size, *flags, tls=tls))
             _servers.setdefault(request.node, []).extend(cluster.members)
+            _lead_to_first(request, cluster.members)
             return cluster
 
         yield start
+
+
+def _lead_to_first(request: pytest.FixtureRequest, servers: list[Server]) -> None:
+    environment = _isolate(request)
+    if not environment.servers:
+        environment.lead_to(servers)
 
 
 @contextmanager

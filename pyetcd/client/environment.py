@@ -9,18 +9,9 @@ from pyetcd.base.system.side_thread import SideThread
 from pyetcd.client import sandbox
 from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.errors import BadSetting
-from pyetcd.client.settings import ConnectionSettings
+from pyetcd.client.settings import ConnectionSettings, find_variable, spellings
 
-_PREFIX: Final = "ETCDCTL_"
-# Each setting has a variable of the same name. These have etcdctl 2's names too, which rank lower.
-_ALIASES: Final = {
-    "endpoints": ("ENDPOINT", "PEERS"),
-    "user": ("USERNAME",),
-    "cacert": ("CA_FILE",),
-    "cert": ("CERT_FILE",),
-    "key": ("KEY_FILE",),
-    "command_timeout": ("TOTAL_TIMEOUT",),
-}
+_NAMES: Final = [name for name in vars(ConnectionSettings()) if name not in ("tls_hint", "flags")]
 _TRUE: Final = ("1", "t", "true", "y", "yes", "on")
 _FALSE: Final = ("0", "f", "false", "n", "no", "off")
 
@@ -28,23 +19,16 @@ _FALSE: Final = ("0", "f", "false", "n", "no", "off")
 def read_settings(defaults: ConnectionSettings) -> ConnectionSettings:
     """Return `defaults`, overridden by the variables. Raises BadSetting if a value is invalid."""
     values: dict[str, Any] = {}
-    for name, default in vars(defaults).items():
-        if name == "tls_hint":
-            continue
-        variable = next(filter(os.environ.get, _spellings(name)), None)
-        values[name] = default if variable is None else _parse(variable, default)
+    for name in _NAMES:
+        variable, default = find_variable(name), getattr(defaults, name)
+        values[name] = _parse(variable, default) if variable else default
     values["endpoints"] = ",".join(values["endpoints"].split())
     return ConnectionSettings(**values)
 
 
 def variable_names() -> list[str]:
     """Return the variables that `read_settings` reads."""
-    names = [name for name in vars(ConnectionSettings()) if name != "tls_hint"]
-    return [variable for name in names for variable in _spellings(name)]
-
-
-def _spellings(name: str) -> list[str]:
-    return [_PREFIX + spelling for spelling in (name.upper(), *_ALIASES.get(name, ()))]
+    return [variable for name in _NAMES for variable in spellings(name)]
 
 
 def read_arguments(

@@ -1,13 +1,13 @@
 """Lets the pytest plugin keep an application away from its real cluster and cache files.
 
-Outside a test run with the option `etcd_settings`, nothing here has any effect.
+Outside the tests that use it, nothing here has any effect.
 """
 
 import os
 import zlib
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 from weakref import WeakSet
 
 from pyetcd.client.settings import ConnectionSettings
@@ -15,24 +15,19 @@ from pyetcd.client.settings import ConnectionSettings
 # A variable, because the processes that a test starts must not touch the real files either
 CACHE_VARIABLE: Final = "PYETCD_TEST_CACHE_DIR"
 
-
-class Sandbox(NamedTuple):
-    # Given what the environment says, returns what `from_environment` uses
-    confine: Callable[[ConnectionSettings], ConnectionSettings]
-    # The `LiveSettings` that this process has created
-    settings: WeakSet[Any]
-
-
-current: Sandbox | None = None
+# Given what the environment says, the last of these returns what `from_environment` uses.
+confinements: Final[list[Callable[[ConnectionSettings], ConnectionSettings]]] = []
+# The `LiveSettings` that this process has created, if the option `etcd_settings` is set
+tracked: WeakSet[Any] | None = None
 
 
 def confine(settings: ConnectionSettings) -> ConnectionSettings:
-    return settings if current is None else current.confine(settings)
+    return confinements[-1](settings) if confinements else settings
 
 
 def track(settings: object) -> None:
-    if current is not None:
-        current.settings.add(settings)
+    if tracked is not None:
+        tracked.add(settings)
 
 
 def relocate(cache_file: Path) -> Path:

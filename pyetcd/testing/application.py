@@ -4,9 +4,8 @@ import asyncio
 import itertools
 import logging
 import os
-import warnings
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
@@ -15,12 +14,11 @@ from unittest.mock import patch
 from weakref import WeakSet
 
 from pyetcd.client import BlockingSettings, Closed, Get, InvalidSettings, LiveSettings, Put, sandbox
-from pyetcd.client.client_folder import VARIABLE as FOLDER_VARIABLE
 from pyetcd.client.environment import variable_names
-from pyetcd.client.settings import ConnectionSettings
 from pyetcd.client.v3.kv import read
 from pyetcd.protocol.messages.kv import KeyValue
-from pyetcd.testing.server import Server, addresses
+from pyetcd.testing.environment import Environment
+from pyetcd.testing.server import Server
 from pyetcd.testing.thread import PATIENCE_SECONDS
 from pyetcd.v3.key_files.documents import InvalidFile
 from pyetcd.v3.key_files.reading import KeyFileReader
@@ -70,12 +68,15 @@ class Application:
         """Store the settings in a running server, and lead the application to it in the block."""
         with TemporaryDirectory(prefix="pyetcd-cache-", ignore_cleanup_errors=True) as folder:
             application = cls(server, kvs, Path(folder))
-            application._store()
+            application.store(server)
             # Unlike missing variables, empty ones are not filled in from a .env file.
-            variables = dict.fromkeys([*variable_names(), FOLDER_VARIABLE], "")
-            variables |= {"ETCDCTL_ENDPOINTS": server.url, sandbox.CACHE_VARIABLE: folder}
-            current = sandbox.Sandbox(application._confine, application._settings)
-            with patch.dict(os.environ, variables), patch.object(sandbox, "current", current):
+            variables = dict.fromkeys(variable_names(), "") | {sandbox.CACHE_VARIABLE: folder}
+            with (
+                patch.dict(os.environ, variables),
+                closing(Environment({})) as environment,
+                patch.object(sandbox, "tracked", application._settings),
+            ):
+                environment.lead_to([server])
                 try:
                     yield application
                 finally:
@@ -108,7 +109,7 @@ class Application:
         logger.setLevel(logging.ERROR)
         try:
             self.server.reset()
-            self._store()
+            self.store(self.server)
             for settings in self._open_settings():
                 # Earlier tests may have left settings behind that were never meant for these keys.
                 with suppress(Closed, InvalidSettings):
@@ -123,29 +124,17 @@ class Application:
             if not settings._is_closed and self._url in settings._gateway._endpoints.urls
         ]
 
-    def _store(self) -> None:
+    def store(self, server: Server) -> None:
+        """Put the settings on a server."""
         puts: list[Put] = []
         size = 0
         for kv in self._kvs:
             size += len(kv.key) + len(kv.value)
             if puts and (len(puts) == _BATCH_KEYS or size > _BATCH_BYTES):
-                self.server.client.txn([], puts)
+                server.client.txn([], puts)
                 puts, size = [], len(kv.key) + len(kv.value)
             puts.append(Put(kv.key, kv.value))
-        self.server.client.txn([], puts)
-
-    def _confine(self, given: ConnectionSettings) -> ConnectionSettings:
-        """Ignore the variables if they lead elsewhere, as after `load_dotenv(override=True)`."""
-        if not given.discovery_srv:
-            endpoints = given.find_endpoints([""])
-            if addresses().issuperset(url.rpartition("://")[2] for url in endpoints):
-                return given
-        text = (
-            f"from_environment() ignores the ETCDCTL_ variables and connects to {self._url},"
-            " because they no longer name a test server"
-        )
-        warnings.warn(text, RuntimeWarning, stacklevel=5)
-        return ConnectionSettings(self._url, command_timeout=given.command_timeout)
+        server.client.txn([], puts)
 
 
 def _wait_for(settings: LiveSettings[Any]) -> None:

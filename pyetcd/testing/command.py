@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from types import FrameType
 from typing import Final
 
+from pyetcd.client import client_folder
 from pyetcd.config import ConfigError
 from pyetcd.testing.server import Server
 
@@ -43,7 +44,9 @@ def main(arguments: Sequence[str]) -> int:
         return _refuse("specify a command after --, such as: pyetcd run -- npm test", 2)
     try:
         with Server(*flags) as etcd:
-            return _run(command, os.environ | _variables(etcd))
+            environment = os.environ | _variables(etcd)
+            environment.pop("ETCDCTL_DISCOVERY_SRV", None)  # It would take precedence.
+            return _run(command, environment)
     except ConfigError as error:
         return _refuse(str(error), error.exit_status)
 
@@ -55,6 +58,7 @@ def _variables(etcd: Server) -> dict[str, str]:
         "ETCD_URL": etcd.url,
         "ETCD_HOST": etcd.host,
         "ETCD_PORT": str(etcd.port),
+        client_folder.VARIABLE: "",
     }
 
 

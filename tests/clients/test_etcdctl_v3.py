@@ -28,8 +28,8 @@ pytestmark = [pytest.mark.slow, needs_etcd]
 def started(etcd: Server, words: str) -> Iterator[subprocess.Popen[str]]:
     """Run a command; kill it at the end of the block."""
     with subprocess.Popen(
-        [ETCDCTL, *TIMEOUTS, "--endpoints", etcd.url, *shlex.split(words)],
-        env=os.environ | {"ETCDCTL_API": "3"},
+        [ETCDCTL, *TIMEOUTS, *shlex.split(words)],
+        env=os.environ | {"ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": etcd.url},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,

@@ -498,3 +498,59 @@ def test_next(etcd):
     result = run(pytester, tests)
     result.assert_outcomes(passed=2)
     result.stdout.fnmatch_lines(["*::test_typo", "*disturb_next_write('lost') had no effect*"])
+
+
+@pytest.mark.slow
+def test_environment_leads_to_the_servers_of_a_test_and_is_then_restored(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tests = """
+import os
+from pyetcd.client import Client
+
+def write():
+    with Client.from_environment() as client:
+        client.put("k", "v")
+
+@pytest.fixture(scope="session")
+def wide(etcd_server):
+    write()
+    yield
+    write()
+
+def test_server(wide, etcd):
+    write()
+    assert not is_empty(etcd)
+    assert (os.environ["PYETCDCTL_DIR"], os.environ.get("ETCDCTL_USER")) == ("", None)
+
+def test_dotenv(etcd, monkeypatch):
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", "127.0.0.1:0")
+    with pytest.warns(RuntimeWarning, match="no longer name a test server"):
+        write()
+    assert not is_empty(etcd)
+
+def test_cluster(etcd_cluster):
+    write()
+    assert not is_empty(etcd_cluster.leader)
+
+def test_factory(etcd_factory):
+    assert os.environ["ETCDCTL_ENDPOINTS"] != REAL
+    first, second = etcd_factory(tls=True), etcd_factory()
+    write()
+    assert (is_empty(first), is_empty(second)) == (False, True)
+
+def test_own_choice(monkeypatch, etcd, etcd_factory):
+    other = etcd_factory()
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", other.url)
+    write()
+    assert (is_empty(other), is_empty(etcd)) == (False, True)
+
+def test_without_a_server():
+    assert (os.environ["ETCDCTL_ENDPOINTS"], os.environ["PYETCDCTL_DIR"]) == (REAL, "production")
+"""
+    with Server() as real:
+        monkeypatch.setenv("ETCDCTL_ENDPOINTS", real.url)
+        monkeypatch.setenv("ETCDCTL_USER", "root:production")
+        monkeypatch.setenv("PYETCDCTL_DIR", "production")
+        run(pytester, tests.replace("REAL", repr(real.url))).assert_outcomes(passed=6)
+        assert real.client.get("k") is None

@@ -9,7 +9,9 @@ import pytest
 
 from pyetcd.client import Client, Unavailable, client_folder
 from pyetcd.client.client_folder import CA, ENDPOINTS, KEY, VARIABLE
+from pyetcd.client.environment import read_settings
 from pyetcd.client.errors import BadSetting
+from pyetcd.client.settings import ConnectionSettings
 from pyetcd.ctl.main import run
 from pyetcd.ctl.settings import Failed, Settings, with_client_folder
 from pyetcd.testing import Server
@@ -88,6 +90,7 @@ def test_only_tls_errors_name_a_folder_that_was_skipped(
             yield capsys.readouterr().err
 
     monkeypatch.delenv("ETCDCTL_API", raising=False)
+    monkeypatch.setenv(VARIABLE, "")
     hint = f"\nthe client folder {folder} was skipped, because it is only for {URLS}; use those"
     with Server(tls=True) as server:
         for url in (server.url, server.url.removeprefix("https://")):
@@ -96,6 +99,58 @@ def test_only_tls_errors_name_a_folder_that_was_skipped(
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", server.url)
     with Client.from_environment() as client, pytest.raises(Unavailable, match=r"refused$"):
         client.get("k")
+
+
+@pytest.mark.parametrize("chosen", [VARIABLE, "the current directory"])
+@pytest.mark.parametrize(
+    "variables",
+    [
+        "ENDPOINTS=127.0.0.1:1",
+        "PEERS=10.0.0.1:2379,127.0.0.1:1",
+        "ENDPOINTS=http://127.0.0.1:1 CACERT=ca.pem",
+        "ENDPOINTS=127.0.0.1:1 CACERT=client-key.pem",
+        "ENDPOINTS=127.0.0.1:1 CACERT=ca.pem INSECURE_SKIP_TLS_VERIFY=true",
+        "DISCOVERY_SRV=example.invalid",
+        "CACERT=client-key.pem",
+    ],
+)
+def test_variable_that_contradicts_the_folder_is_an_error(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, chosen: str, variables: str
+) -> None:
+    for variable in variables.split():
+        monkeypatch.setenv(*f"ETCDCTL_{variable}".split("="))
+    if chosen == VARIABLE:
+        monkeypatch.setenv(VARIABLE, str(folder))
+    settings = read_settings(ConnectionSettings())
+    with pytest.raises(BadSetting, match=f"ETCDCTL_{variables.split('=')[0]} contradicts {chosen}"):
+        settings.with_client_folder(pytest.fail)
+    monkeypatch.setenv(VARIABLE, "")
+    assert settings.with_client_folder(pytest.fail).endpoints == settings.endpoints
+
+
+@pytest.mark.parametrize(("endpoints", "cacert"), [("10.0.0.2", ""), ("balancer:443", "../copy")])
+def test_variable_may_name_an_address_of_the_folders_cluster(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, endpoints: str, cacert: str
+) -> None:
+    shutil.copy(CA, "../copy")
+    monkeypatch.setenv(VARIABLE, str(folder))
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", endpoints)
+    monkeypatch.setenv("ETCDCTL_CACERT", cacert)
+    settings = read_settings(ConnectionSettings()).with_client_folder(pytest.fail)
+    assert settings.endpoints == endpoints
+
+
+def test_only_the_flag_overrides_the_folder(
+    etcd: Server, folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv(VARIABLE, str(folder))
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", etcd.url)
+    monkeypatch.delenv("ETCDCTL_API", raising=False)
+    assert run(["put", "k", "v"]) == 1
+    assert f"ETCDCTL_ENDPOINTS contradicts {VARIABLE}" in capsys.readouterr().err
+    assert etcd.client.get("k") is None
+    assert run(["--endpoints", etcd.url, "put", "k", "v"]) == 0
+    assert run(["put", "k", "v", "--endpoints", etcd.url]) == 0
 
 
 @pytest.mark.parametrize("planted", [ENDPOINTS, CA, KEY, "link"])

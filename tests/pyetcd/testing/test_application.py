@@ -211,3 +211,16 @@ def test_large_files_are_stored_in_order_and_the_environment_is_restored(tmp_pat
             assert (client.count_prefix("app/"), client.get_value("app/a")) == (304, b"first")
         with Client.from_environment() as client:
             assert client.count_prefix("") == 0
+
+
+@pytest.mark.slow
+def test_cluster_starts_from_the_file_too(project):
+    tests = """
+from pyetcd.client import Client
+
+def test_cluster(etcd_cluster):
+    with Client.from_environment() as client:
+        assert len(client.member_list()) == 3
+        assert client.get("app/config/greeting").value == b"Hello"
+"""
+    run(project, tests).assert_outcomes(passed=1)

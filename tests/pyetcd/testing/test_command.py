@@ -12,6 +12,7 @@ from pyetcd.testing import command
 # Writes a key through the variables, and reads it through others.
 USE_SERVER = """
 url=$ETCD_ENDPOINTS
+test "${PYETCDCTL_DIR-unset}" = "" || exit 1
 test $url = $ETCD_URL && test $url = $ETCDCTL_ENDPOINTS && test $url = http://$ETCD_HOST:$ETCD_PORT
 curl -sSf $url/v2/keys/k -XPUT -d value=v >&2 && curl -sSf http://$ETCD_HOST:$ETCD_PORT/v2/keys/k
 exit 7

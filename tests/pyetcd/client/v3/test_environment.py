@@ -34,7 +34,7 @@ def environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def assert_same_settings() -> None:
     flags = pyetcdctl.make_context("pyetcdctl", ["get"]).params
-    flags["tls_hint"] = ""
+    flags |= {"tls_hint": "", "flags": frozenset()}
     assert vars(read_settings(DEFAULTS)) == {name: flags[name] for name in vars(DEFAULTS)}
 
 

@@ -37,8 +37,6 @@ _PARTITIONS: Final = ("deaf", "mute", "cut from one")
 _UNREACHABLE: Final = ("member_down", "no_report", "disconnected")
 # How long the health verdict may take to reflect a change in the cluster
 _NOTICE_US: Final = 10 * SECOND
-# The end of that time, in which a request for the verdict waits for the disks
-_PROBE_US: Final = 4 * SECOND
 # How long to keep trying test writes: longer than the request timeout, to allow for an election
 _WRITE_US: Final = 15 * SECOND
 _STEP_US: Final = SECOND // 2
@@ -80,8 +78,9 @@ class VerdictCheck:
         # Fill disks first, because that requires writes, which the other faults could block.
         in_order = sorted(faults.items(), key=lambda item: item[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
-        self._wait(_NOTICE_US - _PROBE_US)
-        self._probe_disks()
+        for _ in range(_NOTICE_US // SECOND):
+            self._probe_disks()
+            self._wait(SECOND)
         verdicts = self._verdicts()
         writers = self._writers(until=len(verdicts))
         for member, verdict in verdicts.items():
@@ -144,10 +143,9 @@ class VerdictCheck:
         return False
 
     def _probe_disks(self) -> None:
-        """Test the idle disks, and wait for the result, as a request for the verdict does."""
+        """Test the idle disks, as each request for the verdict does."""
         for member in map(self._members.__getitem__, self._responding()):
             member.process.later(0, partial(member.server.node.probe_disks, everywhere=False))
-        self._wait(_PROBE_US)
 
     def _check_blame(self, verdict: Verdict, faults: dict[int, str]) -> None:
         is_partitioned = any(fault in _PARTITIONS for fault in faults.values())
@@ -180,6 +178,7 @@ class VerdictCheck:
         ]:
             if self._clock.now > deadline:
                 raise Unsafe(f"all members have caught up, but the verdict is {unhealthy[0]}")
+            self._probe_disks()
             self._wait(_STEP_US)
 
     def _have_all_caught_up(self) -> bool:

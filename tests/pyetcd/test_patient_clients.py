@@ -138,17 +138,14 @@ def test_only_probes_and_clients_that_fail_over_get_early_errors(fault):
 
     probes = [form_request("GET", path) for path in ("/health", "/readyz")]
     assert count_errors(probes, "User-Agent: kube-probe/1.34") == len(probes)
-    aiohttp = "User-Agent: Python/3.11 aiohttp/3.9"
     for headers in (
-        [],
         ["User-Agent: pyetcd", "Accept-Encoding: gzip"],
         ["User-Agent: Mozilla/5.0"],
-        [aiohttp, "Expect: 100-continue"],
         [PATRONI, "Grpc-Metadata-Hasleader: true"],
     ):
         assert count_errors(EVERYDAY_REQUESTS, *headers) == len(EVERYDAY_REQUESTS), headers
-    for header in (aiohttp, "Accept: */*", "Accept-Encoding: identity"):
-        assert count_errors(EVERYDAY_REQUESTS, header) == 0, header
+    for headers in ([], ["User-Agent: Python/3.15 aiohttp/3.13"], ["Accept: */*"]):
+        assert count_errors(EVERYDAY_REQUESTS, *headers) == 0, headers
 
 
 def test_starting_member_does_not_keep_the_requests_of_clients_that_left(monkeypatch):

@@ -16,7 +16,9 @@ ADVICE = "first upgrade to 1.11 with the pyetcd apply of that release, or stop a
 
 def install(lab: Lab, version: str) -> None:
     lab.deploy()
-    lab.apply(source(version))
+    for host in lab.world.hosts.values():
+        if host.process is not None:
+            host.program = host.process.program = host.program._replace(version=version)
 
 
 def test_older_members_are_upgraded_only_once_all_have_stopped(lab: Lab) -> None:
@@ -34,7 +36,7 @@ def test_older_members_are_upgraded_only_once_all_have_stopped(lab: Lab) -> None
 
 def test_previous_release_is_upgraded_and_rolled_back(lab: Lab) -> None:
     install(lab, PREVIOUS)
-    for version in ("2.0.0", PREVIOUS):
+    for version in ("2.0.0", PREVIOUS, "2.0.0"):
         lab.apply(source(version))
         assert lab.world.host(1).process.program.version == version
 

@@ -10,7 +10,7 @@ from scripts.harness.releases import PREVIOUS, RELEASES, ROOT, extract, interpre
 from scripts.sim.bootstrap import decisions
 from scripts.sim.bootstrap.decisions import Case
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(900)]
 
 
 def decide(sources: Path) -> dict[Case, tuple[str, list[str]]]:

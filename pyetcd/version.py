@@ -18,7 +18,7 @@ PREVIOUS_COMMAND_VERSION: Final = 3
 # The value of "etcdserver" in the `/version` response.
 ETCD_VERSION: Final = "3.7.5"
 
-# The value of "etcdcluster" once all members report this version. Its patch level is always 0.
+# The value of "etcdcluster" in that response. Its patch level is always 0.
 CLUSTER_VERSION: Final = "3.7.0"
 
 # The version in the log and in snapshots. It stays at 3.6, because etcd 3.6 rejects a snapshot of a

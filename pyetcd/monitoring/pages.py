@@ -25,7 +25,7 @@ class Pages:
         cluster = self._server.cluster
         versions = {
             "etcdserver": ETCD_VERSION,
-            "etcdcluster": cluster_version(cluster, self._server.transport),
+            "etcdcluster": cluster_version(cluster),
             "storage": cluster.version or "unknown",
         }
         request.respond(200, JSON_HEAD, json.dumps(versions, separators=(",", ":")).encode())

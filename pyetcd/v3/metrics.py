@@ -112,7 +112,7 @@ def v3_metrics(
 
 
 def _server_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
-    version = major_minor(cluster_version(server.cluster, server.transport))
+    version = major_minor(cluster_version(server.cluster))
     for name, label, value, meaning in (
         ("etcd_server_id", "server_id", f"{server.member_id:x}", "this member's ID"),
         ("etcd_server_version", "server_version", ETCD_VERSION, "the member's etcd version"),

@@ -446,7 +446,7 @@ def test_plugin_imports_nothing_before_it_is_used() -> None:
     program = "import sys, pyetcd.pytest_plugin; print(*sys.modules)"
     imported = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
     modules = [name for name in imported.stdout.decode().split() if name.startswith("pyetcd")]
-    assert sorted(modules) == ["pyetcd", "pyetcd.moved", "pyetcd.pytest_plugin"]
+    assert sorted(modules) == ["pyetcd", "pyetcd.pytest_plugin"]
 
 
 @pytest.mark.slow

@@ -140,7 +140,7 @@ class MaintenanceService(WaitingService):
         """Reject downgrades, which pyetcd does not support. Cancelling one is a no-op."""
         await self.confirm_caller(request, call)
         if request.action == api.DowngradeAction.CANCEL:
-            version = cluster_version(self.server.cluster, self.server.transport)
+            version = cluster_version(self.server.cluster)
             return api.DowngradeResponse(self.header(), major_minor(version))
         is_valid = re.fullmatch(_VERSION, request.version) is not None
         raise V3Error(*(_BAD_TARGET if is_valid else _BAD_VERSION))

@@ -317,7 +317,7 @@ def test_pyetcdctl_trusts_a_members_folder(monkeypatch: pytest.MonkeyPatch) -> N
     [
         ("renew", "This revokes nothing"),
         ("renew --by-hand", "delete each copied folder"),
-        ("add node4=10.0.0.4 --by-hand", "systemctl restart pyetcd"),
+        ("add node4=10.0.0.4 --by-hand", "give the other machines the new list"),
         ("renew", "expire in 730 days"),
         ("move node1=10.0.0.1", "node1 is already at 10.0.0.1"),
         ("move node1=10.0.0.9", "To move the member, run `pyetcd apply`"),

@@ -124,7 +124,6 @@ async def test_old_copy_of_a_restored_disk_replaces_nothing(
         await site.start()
         await write(site, b"first")
         await restore(site)
-        (site.machines[0].directory / "m0.etcd").unlink()  # a link to its own directory
         copy = await site.machines[0].save_disk()
         site.step_clocks(HOUR)
         await site.start()

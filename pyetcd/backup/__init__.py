@@ -7,7 +7,8 @@ revision it will start.
 through `raft`'s inspection functions, and print nothing; `live.py` copes with a running member.
 `etcd/` reads etcd's files, and `takeover.py` converts them in place.
 `archive/` implements scheduled and continuous backups, which
-`newest.py` restores when a member has no data. `branch_choice.py` decides which backups are
-current, for such members and for all restores. `source_kinds.py` recognizes what a path holds, and
-`fetching.py` reads the sources that `pyetcd apply` serves.
+`newest.py` restores when a member has no data. `logs.py` decides which files form one log, and
+`branch_choice.py` which branch is current, for such members and for all restores.
+`source_kinds.py` recognizes what a path holds, and `fetching.py` reads the sources that
+`pyetcd apply` serves.
 """

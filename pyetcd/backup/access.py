@@ -11,8 +11,7 @@ from pyetcd.v3.machine.users import ROOT
 def with_access_salt(salt: str, v3: V3State) -> str:
     """Return the salt for the new cluster's IDs, given that of the data.
 
-    Releases up to 1.4 restore users unchanged. Members that they have restored must get different
-    IDs, or they would form a cluster with ours and then disagree about permissions.
+    The suffix says that `secure_restored` changes the data. Every machine must derive the same one.
     """
     return f"{salt}+access" if v3.auth.users else salt
 

@@ -269,7 +269,7 @@ def create_members(
     ancestry = Ancestry(predecessor, last.index, last.term, v3.revision)
     if skipped_revisions:
         ancestry = ancestry.requesting(bump)
-        # Skip ahead as well, in case the members run an older release.
+        # Every machine must write the same data, and the leader continues from this revision.
         v2.store.skip_to(v2.revision + skipped_revisions)
         v3.store.skip_to(v3.revision + skipped_revisions)
     else:

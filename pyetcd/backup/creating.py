@@ -28,7 +28,7 @@ SKIPPED_REVISIONS: Final = revision_floor.SKIPPED_REVISIONS
 # Subdirectories that are ignored when looking for member data. They include lost+found, which
 # exists if the data directory is a mount point and which only root can read.
 _OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, ETCD_ORIGINAL, AUDIT_DIRECTORY, "lost+found")
-# Release 1.4 creates "forced" when it starts with --force-new-cluster.
+# In old directories, "forced" records a start with --force-new-cluster.
 _FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, "forced", "LOCK")
 _BATCH_ENTRIES: Final[StepSize] = 1000
 

@@ -16,7 +16,7 @@ class NewestBackup(NamedTuple):
     history: str = ""
     # The index of the last entry that can be restored, including the changes after the backup.
     last_index: int = 0
-    # All readable histories in the location. Release 1.3 does not send these.
+    # All readable histories in the location
     copies: tuple[Copy, ...] = ()
 
 

@@ -15,7 +15,8 @@ locks. Files are ordered by their position in the log, because wall clocks can b
     changes.py       the format of a change file
     catalog.py       the full backups in a location, grouped by history
     plan.py          decides which files a restore uses, how far they reach, and what is missing
-    pool.py          collects one branch's files from all folders and locations
+    pool.py          collects one branch's files from all folders and locations, by log
+    traces.py        gathers the facts that tell two logs apart
     branches.py      where each history began and ended
     retention.py     which backups to keep
     space.py         keeps the backups within the space that their directory can spare

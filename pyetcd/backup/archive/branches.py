@@ -94,7 +94,7 @@ class Branches:
             return False
         if beginning_of(later) is None:
             return self.ended_at(earlier) < later[0].name.time
-        # Ends recorded up to release 1.4 ignore the changes in earlier folders, so those cannot
+        # The ends in old summaries ignore the changes in earlier folders, so those cannot
         # count here. Members ship there for only a few seconds after a new backup appears.
         folders = [backup.name.folder for backup in earlier if backup.summary.has_changes][-1:]
         end = _end(earlier, [file for file in self.chain(earlier) if file.folder in folders])

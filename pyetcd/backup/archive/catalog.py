@@ -7,13 +7,12 @@ are counted in each location, so copies can bring together two histories that ha
 A cluster never deletes backups that belong to another history.
 """
 
-import math
 import re
 import time
 from calendar import timegm
 from collections.abc import Iterable, Iterator
 from functools import cache, partial
-from itertools import groupby, pairwise
+from itertools import groupby
 from operator import attrgetter
 from typing import Final, NamedTuple, TypeAlias
 
@@ -21,6 +20,7 @@ from pyetcd.backup.archive.changes import CHANGES
 from pyetcd.backup.archive.full_backup import Beginning, Summary, read_summary
 from pyetcd.backup.archive.location import Location
 from pyetcd.backup.errors import Archived
+from pyetcd.backup.logs import Dates, Trace, are_copies, merge
 from pyetcd.server.branches.ancestry import Ancestry, is_same_start
 
 _TIME: Final = "%Y%m%dT%H%M%SZ"
@@ -31,8 +31,8 @@ _NOT_IN_NAME: Final = re.compile(r"[^\w.-]", re.ASCII)
 _MEMBER_CHARACTERS: Final = 100
 # A backup that is this much older than the newest one is requested less often once it was refused.
 _SETTLED_SECONDS: Final = 3600
-# How far the clocks of two members may differ without raising doubts
-SKEW_SECONDS: Final = 5
+# How many of the latest files contribute their positions to a trace
+TRACED_FILES: Final = 100
 
 
 class Name(NamedTuple):
@@ -140,6 +140,11 @@ def began_at(history: History) -> int:
     return oldest if beginning is None else min(oldest, beginning.time)
 
 
+def trace_of(history: History) -> Trace:
+    positions = [backup.summary.position for backup in history[-TRACED_FILES:]]
+    return merge([Trace(positions), history[-1].summary.trace])
+
+
 def last_saved_at(history: History) -> int:
     return max(backup.name.time for backup in history)
 
@@ -213,7 +218,7 @@ def _separate(backups: list[Backup]) -> Iterator[History]:
     directory_of = attrgetter("directory")
     for _, group in groupby(sorted(backups, key=directory_of), directory_of):
         saved = sorted(group, key=log_order)
-        if history := next((known for known in histories if _is_one_log(known, saved)), None):
+        if history := next((known for known in histories if _are_copies(known, saved)), None):
             history[:] = sorted(history + saved, key=log_order)
         else:
             histories.append(saved)
@@ -221,23 +226,16 @@ def _separate(backups: list[Backup]) -> Iterator[History]:
         yield [backup._replace(namesakes=number) for backup in history]
 
 
-def _is_one_log(one: History, other: History) -> bool:
-    """Return whether the backups from two directories can be of the same log."""
-    if beginning_of(one) is None:
-        return True
-    if not is_same_start(ancestry := ancestry_of(one), ancestry_of(other)):
-        return False
-    offsets = {backup.summary.offset for backup in one} & {each.summary.offset for each in other}
-    # The members' clocks may disagree, so consult them only if nothing better is known.
-    skew = math.inf if offsets - {0} or (ancestry and ancestry.started_at) else SKEW_SECONDS
-    return all(
-        (low.summary.position == high.summary.position)
-        if low.index == high.index
-        else low.summary.position.time <= high.summary.position.time
-        and low.name.time <= high.name.time + skew
-        for low, high in pairwise(sorted(one + other, key=log_order))
-        if low.directory != high.directory
-    )
+def _are_copies(one: History, other: History) -> bool:
+    """Return whether the backups from two directories began as one log. It may fork later."""
+
+    def facts(history: History) -> tuple[Trace, Dates]:
+        dates, start = [(each.index, each.name.time) for each in history], ancestry_of(history)
+        identifiers = {start.started_at if start else 0, *(each.summary.offset for each in history)}
+        return history[0].summary.trace, Dates(dates, dates[-1], identifiers)
+
+    is_same_branch = is_same_start(ancestry_of(one), ancestry_of(other)) or not beginning_of(one)
+    return is_same_branch and are_copies(facts(one), facts(other))
 
 
 def _parse(stems: Iterable[str]) -> list[Name]:

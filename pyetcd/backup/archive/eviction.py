@@ -119,7 +119,7 @@ class Inventory:
         if not is_all and any(one.name == name and self._is_listed(one) for one in self.history):
             return
         self._restorable = others
-        # Earlier releases look for changes only in the folders of backups that exist.
+        # The full backup shows which history the remaining changes belong to.
         if includes_backup and is_all:
             self._location.delete(name.file)
             self.history = [backup for backup in self.history if backup.name != name]

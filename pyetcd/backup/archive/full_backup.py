@@ -1,6 +1,6 @@
 """Reads and writes the data that a scheduled backup adds to the `snapshot save` format.
 
-The data is stored in two extra buckets, which etcd and earlier pyetcd releases ignore:
+The data is stored in two extra buckets, which etcd ignores:
 
     pyetcdSummary   one row with a `Summary`, which can be read without downloading the file
     pyetcdState     the rest of the replicated state, in numbered pieces: the members, the alarms,
@@ -18,6 +18,7 @@ import msgpack
 import raft
 from pyetcd.backup.archive.changes import Position
 from pyetcd.backup.etcd.files import open_snapshot_file
+from pyetcd.backup.logs import Trace
 from pyetcd.backup.reading import NoObserver, Progress, read, unreadable
 from pyetcd.base.bbolt import Database
 from pyetcd.base.scheduler import finish
@@ -90,20 +91,27 @@ class Summary(NamedTuple):
     # The offset from cluster time to Unix time when the backup's revision was written, or 0 if
     # unknown. Offsets differ between histories, so this value also identifies the backup's history.
     clock: int = 0
-    # Release 1.2 neither saves nor reads the following fields.
+    # The following fields are absent in old summaries.
     ancestry: Ancestry | None = None
     beginning: Beginning | None = None
     # The earlier changes that are retained, as (exclusive start, inclusive end) pairs of indexes
     kept_changes: tuple[tuple[int, int], ...] = ()
     # The offset from cluster time to Unix time for the changes after the backup; 0 if unknown
     offset: int = 0
-    # How far the previous backup's changes had been shipped when this one began. Only releases 1.4
-    # and 1.5 record this, because their `kept_changes` include entries that were yet to be shipped.
+    # How far the previous backup's changes had been shipped when this one began. It is set only in
+    # old summaries, whose `kept_changes` include entries that were yet to be shipped.
     shipped_index: int | None = None
-    # The index of the v2 API. Release 1.4 does not record this.
+    # The index of the v2 API
     v2_index: int | None = None
-    # Whether the member's release saves the files of `markers.py`, which 1.5 does not
+    # Whether the member saves the files of `markers.py`
     has_markers: bool = False
+    # The `Trace` of the log up to the backup, packed to save memory
+    packed_trace: bytes = b""
+
+    @property
+    def trace(self) -> Trace:
+        positions, samples = Trace.unpack(self.packed_trace)
+        return Trace((*positions, self.position), samples)
 
 
 class State(NamedTuple):
@@ -187,13 +195,14 @@ def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
 
 def _with_records(summary: Summary, records: list[Any]) -> Summary:
     try:
-        padded: list[Any] = [*records, *[None] * 3]
-        ancestry, beginning, spans, offset, shipped, v2_index, marks = padded[:7]
+        padded: list[Any] = [*records, *[None] * 4]
+        ancestry, beginning, spans, offset, shipped, v2_index, marks, trace = padded[:8]
         if beginning is not None:
             time, others = beginning
             beginning = Beginning(
                 operator.index(time), tuple(End(*map(operator.index, record)) for record in others)
             )
+        Trace.unpack(trace or b"")
         return summary._replace(
             ancestry=Ancestry.decode(ancestry),
             beginning=beginning,
@@ -204,6 +213,7 @@ def _with_records(summary: Summary, records: list[Any]) -> Summary:
             shipped_index=None if shipped is None else operator.index(shipped),
             v2_index=None if v2_index is None else operator.index(v2_index),
             has_markers=bool(marks),
+            packed_trace=trace or b"",
         )
     except TypeError, ValueError:
         raise ValueError("it has an invalid summary") from None

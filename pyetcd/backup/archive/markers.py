@@ -7,7 +7,7 @@ its name, so that it can usually be saved even on a full disk, where it is left 
     CLUSTER-MEMBER-TIME-LASTWRITE-LASTINDEX-BEGAN-SHIPPED.stopped
 
 Only a member's latest marker counts, because a copy of the location may retain the others. A member
-that has crashed therefore counts as running. Releases up to 1.5 neither read nor write markers.
+that has crashed therefore counts as running. Old backups have no markers.
 """
 
 import errno

@@ -32,7 +32,7 @@ def plan_restore(
     The sequences belong to one branch, and are in log order. Entry `shipped` was once backed up.
     """
     starts = starts or history
-    # No changes can be applied to some backups, such as those of release 1.1.
+    # No changes can be applied to a backup that was saved without continuous backup.
     continuous = [backup for backup in starts if backup.summary.has_changes]
     plans = (_follow(one, history, changes, shipped) for one in [starts[-1], *continuous[-1:]])
     return max(plans, key=lambda plan: plan.reach.index)
@@ -44,7 +44,7 @@ def recorded_end(history: Sequence[Backup], index: int) -> int:
     following = next((backup for backup in history if backup.index > index), None)
     if following is None:
         return index
-    # Releases up to 1.5 also listed the entries that they had yet to ship.
+    # Old summaries also list the entries that had yet to be shipped.
     shipped = following.summary.shipped_index
     limit = min(following.index, following.index if shipped is None else shipped)
     # Later spans belong to another full backup, which an operator may have deleted.

@@ -11,8 +11,10 @@ Shipped entries only serve to replace a lost file, so a member with little memor
 from collections.abc import Callable
 from typing import Final
 
-from pyetcd.backup.archive.catalog import Backup, Listing, ancestry_of
+from pyetcd.backup.archive.catalog import History, Listing, ancestry_of, trace_of
 from pyetcd.backup.archive.changes import Position
+from pyetcd.backup.archive.traces import trace_member
+from pyetcd.backup.logs import Trace, is_one_log
 from pyetcd.server.memory.log_size import ENTRY_BYTES, fit_to_memory
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.machine.state import V3State
@@ -84,33 +86,34 @@ class RecentEntries:
         entries = self._entries[first : last_index - self.start.index]
         return entries[: _count_for(entries, max_bytes)[0]]
 
-    def own_history(self, listing: Listing, state: V3State) -> list[Backup]:
+    def own_history(self, listing: Listing, state: V3State) -> History:
         """Return the backups in this member's own history, or an empty list if there are none.
 
         The member must have applied all entries that were committed before `listing` was read.
         """
-        plausible: list[Backup] = []
-        own = self._server.applier.ancestry
-        for history in reversed(listing.histories):
-            newest = history[-1].summary
-            position = newest.position
-            # Release 1.2 saved no ancestry in state or backups, so a mismatch alone proves nothing.
+        own, times = self._server.applier.ancestry, state.revision_times
+
+        def fits(history: History) -> bool:
+            lowest = own.first_revision if own else 0
+            is_in_range = lowest <= history[-1].summary.revision <= state.revision
             is_same_branch = own is None or own.matches(ancestry_of(history))
-            is_before_branch = own is not None and position.index <= own.raft_index
-            is_in_range = (own.first_revision if own else 0) <= newest.revision <= state.revision
-            if not is_in_range or (is_before_branch and not is_same_branch):
-                continue
-            if self.contains(position):
-                return history
-            if position.index < self.start.index and position.time <= self.start.time:
-                # The newest backup precedes our buffer, but that is true of any short history, even
-                # one begun while our data disks were detached. Only a matching clock offset proves
-                # that the history is ours.
-                if newest.clock and newest.clock == state.revision_times.offset_of(newest.revision):
-                    return history
-                if is_same_branch:
-                    plausible = plausible or history
-        return plausible
+            return is_in_range and is_same_branch and self.has_applied(trace_of(history))
+
+        def is_proven(history: History) -> bool:
+            # Without samples, any short history fits, even one begun while our disks were detached.
+            newest = history[-1].summary
+            samples = {*newest.trace.samples} & {*trace_member(self._server).samples}
+            has_our_clock = 0 != newest.clock == times.offset_of(newest.revision)
+            return bool(samples) or has_our_clock or self.contains(newest.position)
+
+        fitting = [history for history in reversed(listing.histories) if fits(history)]
+        return max(fitting, key=is_proven) if fitting[1:] else next(iter(fitting), [])
+
+    def has_applied(self, trace: Trace) -> bool:
+        """Return whether the entries in `trace` can be among those that this member has applied."""
+        indexes = [index for index, _ in trace.positions]
+        is_within = max(indexes, default=0) <= self._server.applier.raft_index
+        return is_within and is_one_log(trace, trace_member(self._server, indexes))
 
     def drop_shipped(self, last_index: int) -> None:
         """Drop entries up to `last_index`, as far as the buffer exceeds its share of the memory."""

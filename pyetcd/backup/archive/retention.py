@@ -158,7 +158,7 @@ def prune(
             yield path
         if is_all:
             location.delete_folder(name.folder)
-        # Earlier releases look for changes only in the folders of backups that exist.
+        # The full backup shows which history the remaining changes belong to.
         if is_all and name in own and name not in kept:
             location.delete(name.file)
             yield name.file

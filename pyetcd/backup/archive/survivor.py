@@ -32,7 +32,7 @@ def compare_with_log(branches: Branches, survivor: Survivor) -> Comparison:
 
 def _rivals(branches: Branches, survivor: Survivor) -> list[tuple[History, bool]]:
     """Return the histories that may be ahead of the member, and whether each replaced its own."""
-    current = current_histories(branches, lambda _: False)
+    current = current_histories(branches)
     own = [history for history in branches.listing.histories if _is_own(history, survivor)]
     if not own:
         return [(history, False) for history in current]

@@ -1,7 +1,9 @@
 """Verifies the change files in a backup location and finds the restorable time ranges."""
 
 import math
+from collections import defaultdict
 from collections.abc import Callable, Container, Iterator
+from itertools import chain
 from typing import Final, NamedTuple
 
 from pyetcd.backup.archive.branches import Branches
@@ -89,9 +91,10 @@ class _Verification:
 
     def run(self) -> tuple[Verified, list[str]]:
         location, listing = self._location, self._catalog.read()
-        periods, problems, count = dict[HistoryId, list[Period]](), list[str](), 0
-        for history in listing.histories:
-            pool = Pool({location: history}, listing)
+        periods, problems, count = defaultdict[HistoryId, list[Period]](list), list[str](), 0
+        pools = (Pool({location: history}, listing).logs() for history in listing.histories)
+        for pool in (pool for pool in chain.from_iterable(pools) if pool.history):
+            history = pool.history
             files, folders = pool.changes[location], {backup.name.folder for backup in history}
             self._read(files)
             own = [file for file in files if file.folder in folders]
@@ -103,7 +106,7 @@ class _Verification:
             intact = [file for file in files if file in self._shipped_at]
             plans = _plans(pool, intact, self._damaged)
             found = (self._period(plan, history, pool.last_index) for plan in plans)
-            periods[history[0].history_id] = [one for one in found if one.first <= one.last]
+            periods[history[0].history_id] += [one for one in found if one.first <= one.last]
         return Verified(Branches(location, listing), periods, count, len(self._archived)), problems
 
     def _read(self, files: list[ChangeFile]) -> None:

@@ -1,8 +1,9 @@
 """Chooses among the branches in one or more backup locations.
 
-The rule itself is in `pyetcd/backup/branch_choice.py`, because members without data need it.
+The rules are in `logs.py` and `branch_choice.py` of `pyetcd/backup`, because members without data
+need them.
 
-    survey.py     describes the locations for that rule
+    survey.py     describes the locations for those rules
     best_copy.py  restores the current branch from all locations that hold it
     ambiguity.py  warns if a restore would not choose this cluster's backups
     replaced.py   deletes replaced branches

@@ -5,7 +5,6 @@ final, so it needs either a record of the current cluster's descent or an explic
 """
 
 from collections.abc import Container
-from functools import cache
 from typing import Final, NamedTuple
 
 from pyetcd.backup.archive.branches import Branches
@@ -24,7 +23,8 @@ from pyetcd.backup.archive.choice.descent import Contents, find_forks, read_cont
 from pyetcd.backup.archive.choice.survey import Survey, current_histories
 from pyetcd.backup.archive.location import Location
 from pyetcd.backup.archive.markers import list_markers
-from pyetcd.backup.archive.replay import Goal, has_no_keys
+from pyetcd.backup.archive.pool import Pool
+from pyetcd.backup.archive.replay import Goal
 from pyetcd.backup.errors import BackupError
 
 # An idle cluster needs up to this long to notice a copy of itself, and to show that it still runs.
@@ -74,7 +74,7 @@ def plan_deletions(branches: Branches, named: list[str], now: float) -> Plan:
     Raises BackupError unless a current branch remains that is certain and can be restored, and
     OSError if the storage fails.
     """
-    histories = branches.listing.histories
+    whole, histories = branches, branches.listing.histories
     named = [_surviving_file(branches, file) for file in named]
     for file in named:
         if not any(_holds(history, [file]) for history in histories):
@@ -82,13 +82,13 @@ def plan_deletions(branches: Branches, named: list[str], now: float) -> Plan:
                 f"{branches.location} has no readable full backup named {file}; pass --branch one"
                 " of the .db files that `pyetcdctl snapshot status` lists"
             )
-    choice = _Choice(branches)
-    current = _restorable_history(branches, choice.current, named)
+    candidates = current_histories(branches)
+    current = _restorable_history(branches, candidates, named)
     others = sorted((history for history in histories if history is not current), key=began_at)
     for file in named:
         if not any(_holds(history, [file]) for history in others):
             raise BackupError(f"{file} is not a backup of a replaced branch in {branches.location}")
-    survey, forks, pending = Survey([branches], lambda *_: False), find_forks(branches, current), []
+    survey, forks, pending = Survey([branches]), find_forks(branches, current), []
     own = read_contents(branches, current, None)
     plan = Plan(current, [], [], {current[0].history_id: own})
     for history in others:
@@ -109,10 +109,12 @@ def plan_deletions(branches: Branches, named: list[str], now: float) -> Plan:
             plan.kept.append((history, reason))
         else:
             pending.append(history)
-    while history := next(filter(choice.survives_without, pending), []):
-        plan.deletions.append(_list_files(branches, history, current))
+    while history := next((one for one in pending if _can_go(one, branches, candidates)), []):
+        plan.deletions.append(_list_files(whole, history, current))
         pending.remove(history)
-        choice.remove(history)
+        branches = branches.limited_to(
+            [one for one in branches.listing.histories if one != history]
+        )
     plan.kept.extend((history, RULES_OUT_ANOTHER) for history in pending)
     return plan
 
@@ -121,7 +123,8 @@ def _restorable_history(branches: Branches, candidates: list[History], named: li
     """Return the history that a restore chooses, once the `named` rivals have been deleted."""
     left = [history for history in candidates if not _holds(history, named)]
     if len(candidates) > 1 and len(left) != 1:
-        choices = [describe_choice("--branch", branches, history, False) for history in candidates]
+        pools = (Pool({branches.location: one}, branches.listing, one[-1]) for one in candidates)
+        choices = [describe_choice(f"--branch {one.history[-1].name.file}", one) for one in pools]
         problem = (
             f"{branches.location} holds backups of several clusters, so nothing is deleted; select"
             " all but the one to keep with --branch FILE:"
@@ -171,31 +174,15 @@ def _reason_to_wait(
     return ""
 
 
-class _Choice:
-    """Predicts whether a restore chooses the same history as branches are deleted."""
-
-    def __init__(self, branches: Branches) -> None:
-        self._branches = branches
-        self._left = branches.listing.histories
-        by_id = {history[0].history_id: history for history in self._left}
-        self._is_empty = cache(lambda history_id: has_no_keys(branches, by_id[history_id]))
-        self._before = self._candidates(self._left)
-        self.current = [by_id[key] for key in by_id if key in self._before]
-
-    def remove(self, history: History) -> None:
-        self._left = [other for other in self._left if other is not history]
-
-    def survives_without(self, history: History) -> bool:
-        """Return whether no other history becomes a candidate during or after the deletion."""
-        during = [other[-1:] if other is history else other for other in self._left]
-        after = [other for other in self._left if other is not history]
-        return all(self._candidates(histories) <= self._before for histories in (during, after))
-
-    def _candidates(self, histories: list[History]) -> set[HistoryId]:
-        current = current_histories(
-            self._branches.limited_to(histories), lambda one: self._is_empty(one[0].history_id)
-        )
-        return {history[0].history_id for history in current}
+def _can_go(history: History, branches: Branches, candidates: list[History]) -> bool:
+    """Return whether no other history becomes a candidate during or after the deletion of one."""
+    during = [other[-1:] if other is history else other for other in branches.listing.histories]
+    after = [other for other in branches.listing.histories if other is not history]
+    return all(
+        any(found[-1] == known[-1] for known in candidates)
+        for histories in (during, after)
+        for found in current_histories(branches.limited_to(histories))
+    )
 
 
 def _list_files(branches: Branches, history: History, current: History) -> Deletion:

@@ -3,9 +3,9 @@
     python -m tests.pyetcd.backup.archive.life --first 1 --seeds 10
 
 Members, their disks, the backup locations and pyetcdctl are real, and time is virtual. There are
-three kinds of life: `years` concentrates on retention and restorable periods, `recoveries` on
-revisions and the choice of a backup when one recovery follows another, and `promises` on the
-writes that the metric reports as restorable.
+four kinds of life: `years` concentrates on retention and restorable periods, `recoveries` on
+revisions and the choice of a backup when one recovery follows another, `promises` on the writes
+that the metric reports as restorable, and `rollbacks` on machines that return to old copies.
 """
 
 import argparse
@@ -22,12 +22,14 @@ from tests.pyetcd.backup.archive.machines import without_threads
 from tests.pyetcd.backup.archive.procedures import OldManual
 from tests.pyetcd.backup.archive.promises import live_through_promises
 from tests.pyetcd.backup.archive.recoveries import live_through_recoveries
+from tests.pyetcd.backup.archive.rollbacks import live_through_rollbacks
 from tests.pyetcd.backup.archive.years import live_through_years
 
 KINDS = {
     "years": live_through_years,
     "recoveries": live_through_recoveries,
     "promises": live_through_promises,
+    "rollbacks": live_through_rollbacks,
 }
 
 

@@ -1,10 +1,13 @@
 """Creates catalog entries of backups without any files."""
 
+from contextlib import AbstractContextManager
+from unittest.mock import patch
+
 import pytest
 
 from pyetcd.backup.archive.catalog import Backup, Name
 from pyetcd.backup.archive.changes import Position
-from pyetcd.backup.archive.choice import replaced
+from pyetcd.backup.archive.choice import replaced, survey
 from pyetcd.backup.archive.full_backup import Beginning, End, Summary
 from pyetcd.server.branches.ancestry import Ancestry
 
@@ -34,6 +37,11 @@ def recorded(base: Backup, *seen: Backup, parent: int | None = None, generation:
         beginning=Beginning(base.name.time, ends),
     )
     return base._replace(summary=summary)
+
+
+def counting_keys() -> AbstractContextManager[object]:
+    """Let the summary of these entries decide whether a history is empty."""
+    return patch.object(survey, "has_no_keys", lambda _, history: not history[0].summary.keys)
 
 
 def skip_replays(monkeypatch: pytest.MonkeyPatch) -> None:

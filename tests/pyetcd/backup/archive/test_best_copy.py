@@ -156,14 +156,11 @@ def test_unreadable_backup_in_another_location_is_reported_if_it_may_be_newer(
     )
 
 
-@pytest.mark.parametrize("is_continued", [False, True])
-def test_named_backup_selects_the_whole_branch_only_if_changes_continue_it(
-    saved: Storage, is_continued: bool
-) -> None:
+def test_named_backup_is_continued_with_the_changes_in_other_locations(saved: Storage) -> None:
     first, second = (backup.name for backup in saved.backups)
-    lost = changes_of(saved, second if is_continued else first)
-    holder, other = saved.copy("a", without=lost), saved.copy("b", without=[first.file])
-    assert str(restore(holder, other, start=first.file).location) == "ab"[is_continued]
+    holder = saved.copy("a", without=changes_of(saved, second))
+    restored = restore(holder, saved.copy("b", without=[first.file]), start=first.file)
+    assert (index_of(restored), restored.problems) == (index_of(saved.restore()), [])
 
 
 def test_named_backup_without_continuous_backup_is_restored_instead_of_a_later_one(

@@ -12,6 +12,10 @@ def test_backups_survive_every_lifecycle_event(rounds: int) -> None:
     assert live(Life("years", seed=1, rounds=rounds)) == []
 
 
+def test_restore_after_a_rollback_never_returns_the_abandoned_log_silently() -> None:
+    assert live(Life("rollbacks", seed=0, rounds=1)) == []
+
+
 def test_recoveries_with_clocks_that_are_ahead_never_reuse_a_revision() -> None:
     assert live(Life("recoveries", seed=7, rounds=1)) == []
 

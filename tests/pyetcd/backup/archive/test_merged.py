@@ -11,12 +11,9 @@ from pyetcd.backup.archive.changes import Position
 from pyetcd.backup.archive.choice.best_copy import list_locations, read_best
 from pyetcd.backup.archive.choice.survey import Survey, current_histories
 from pyetcd.backup.archive.replay import Goal
-from pyetcd.backup.errors import BackupError
-from pyetcd.protocol.messages.rpc import PutRequest
 from pyetcd.server.branches.ancestry import Ancestry
-from tests.pyetcd.backup.archive.sample_backups import backup, changed, recorded
+from tests.pyetcd.backup.archive.sample_backups import backup, changed, counting_keys, recorded
 from tests.pyetcd.backup.archive.simulated import BackedUpCluster, Storage, restored_content
-from tests.pyetcd.server.cluster import propose
 
 FORCED = Ancestry(1, 10, 2, 0, first_revision=1000, started_at=5)
 
@@ -32,7 +29,7 @@ def current(*backups: Backup) -> list[list[int]]:
     storage.content = {each.name.file: b"x" for each in backups}
     with patch.object(Catalog, "_summarize", lambda _, name, size: summaries[name]):
         branches = Branches(storage, Catalog(storage).read())
-    histories: list[History] = current_histories(branches, lambda _: False)
+    histories: list[History] = current_histories(branches)
     return [[each.name.time for each in history] for history in histories]
 
 
@@ -110,113 +107,9 @@ def test_choice_is_the_same_however_the_branches_are_spread_over_locations(
         for place, each in zip(("a", *places), backups, strict=True):
             held.setdefault(place, []).append([each])
         listed = [Branches(Storage(place), Listing(found, {})) for place, found in held.items()]
-        survey = Survey(listed, lambda _, history: not history[0].summary.keys)
+        with counting_keys():
+            survey = Survey(listed)
         assert {branch[0].cluster_id for branch in survey.locations.current()} == expected, places
-
-
-@pytest.mark.slow
-def test_log_from_before_a_machine_was_rolled_back_is_restored_only_by_choice() -> None:
-    """The directory is rolled back too, so only the operator's copy has both logs."""
-    with BackedUpCluster(1, interval=10) as abandoned, BackedUpCluster(1, interval=10) as resumed:
-        for cluster in (abandoned, resumed):  # The same seed leads to the same files.
-            cluster.write(1)
-        abandoned.write(10)
-        abandoned.run(2)
-        resumed.run(0.1)
-        resumed.write(1)
-        resumed.leader.clock.jump(3600 * 10**9)
-        resumed.run(3)
-        copy = abandoned.storage.copy("copy")
-        copy.content |= resumed.storage.content
-        old, new = (cluster.storage.backups[-1].name for cluster in (abandoned, resumed))
-        with pytest.raises(BackupError, match=f"two logs .* --from {new.file} .* {old.file}"):
-            copy.restore()
-        assert restored_content(copy.restore(start=new.file)) == resumed.content()
-        for restored in (copy.restore(start=old.file), copy.restore(new.time - 60)):
-            assert (restored_content(restored), restored.problems) == (abandoned.content(), [])
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("writes", [1, 8])
-def test_changes_since_a_machine_was_rolled_back_are_not_dropped_silently(writes: int) -> None:
-    """Both logs continue the same full backup."""
-    options = {"interval": 10**9}
-    with BackedUpCluster(1, **options) as abandoned, BackedUpCluster(1, **options) as resumed:
-        for cluster in (abandoned, resumed):
-            cluster.write(1)
-            cluster.run(2)
-        abandoned.write(4)
-        abandoned.run(2)
-        resumed.run(10)
-        for _ in range(writes):
-            propose(resumed.leader, PutRequest(b"resumed"))
-        resumed.run(2)
-        copy = abandoned.storage.copy("copy")
-        copy.content |= resumed.storage.content
-        (problem,) = copy.restore().problems
-        assert "belongs to another history" in problem
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("interval", [10**6, 10], ids=["longer changes", "later full backup"])
-def test_longer_log_in_another_location_does_not_replace_the_chosen_one(interval: int) -> None:
-    """After members have started from old copies, only their leader saves a backup at once."""
-    with (
-        BackedUpCluster(1, interval=interval) as abandoned,
-        BackedUpCluster(1, interval=interval) as resumed,
-    ):
-        for cluster in (abandoned, resumed):
-            cluster.write(1)
-        abandoned.write(12)
-        abandoned.run(2)
-        resumed.run(0.1)
-        propose(resumed.leader, PutRequest(b"resumed"))
-        resumed.leader.clock.jump(10**6 * 10**9)
-        resumed.run(3)
-        listed = list_locations([abandoned.storage.copy("a"), resumed.storage.copy("b")])
-        old, new = (cluster.storage.backups[-1].name for cluster in (abandoned, resumed))
-        goals = [Goal(start=new.file)]
-        if len(abandoned.storage.backups) > 1:
-            with pytest.raises(BackupError, match=f"two logs .* --from {new.file}"):
-                read_best(listed, Goal())
-        else:
-            goals.append(Goal())
-        for goal in goals:
-            restored = read_best(listed, goal)
-            assert restored_content(restored) == resumed.content()
-            assert "belongs to another history" in restored.problems[0]
-        for goal in Goal(start=old.file), Goal(new.time - 60):
-            assert restored_content(read_best(listed, goal)) == abandoned.content()
-        assert read_best(listed[1:], Goal()).problems == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("interval", "writes", "jump"),
-    [
-        pytest.param(10**6, 3, 10**6, id="backup ends with a change file"),
-        pytest.param(10, 3, 10**6, id="the same, and a later full backup"),
-        pytest.param(10**6, 1, -(10**6), id="clock was set back"),
-    ],
-)
-def test_named_backup_selects_its_log(interval: int, writes: int, jump: int) -> None:
-    with (
-        BackedUpCluster(1, interval=interval) as abandoned,
-        BackedUpCluster(1, interval=interval) as resumed,
-    ):
-        for cluster in (abandoned, resumed):
-            cluster.write(1)
-            cluster.run(2)
-        abandoned.write(16)
-        abandoned.run(2)
-        resumed.run(0.1)
-        for _ in range(writes):
-            propose(resumed.leader, PutRequest(b"resumed"))
-        resumed.leader.clock.jump(jump * 10**9)
-        resumed.run(3)
-        listed = list_locations([abandoned.storage.copy("a"), resumed.storage.copy("b")])
-        restored = read_best(listed, Goal(start=resumed.storage.backups[-1].name.file))
-        assert restored_content(restored) == resumed.content()
 
 
 @pytest.mark.slow

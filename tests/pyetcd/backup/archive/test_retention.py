@@ -21,7 +21,13 @@ from pyetcd.backup.archive.retention import (
 from pyetcd.backup.creating import SKIPPED_REVISIONS
 from pyetcd.config.backups import BackupConfig
 from raft import NORMAL, Entry
-from tests.pyetcd.backup.archive.sample_backups import backup, change_name, changed, recorded
+from tests.pyetcd.backup.archive.sample_backups import (
+    backup,
+    change_name,
+    changed,
+    counting_keys,
+    recorded,
+)
 from tests.pyetcd.backup.archive.simulated import Storage
 
 HOUR, DAY = 3600, 86_400
@@ -188,7 +194,8 @@ def chosen(
     listing: Listing, moment: float = math.inf, storage: Storage | None = None
 ) -> list[Backup]:
     """Return the newest backup of each branch that may be current."""
-    survey = Survey([Branches(storage or Storage(), listing)], lambda *_: False)
+    with counting_keys():
+        survey = Survey([Branches(storage or Storage(), listing)])
     return [survey.source_of(copy)[1][-1] for (copy,) in survey.locations.current(moment)]
 
 
@@ -214,11 +221,10 @@ def test_old_cluster_that_has_returned_after_a_restore_is_not_obsolete() -> None
     "other",
     [
         backup(3 * HOUR, cluster=2),
-        backup(3 * HOUR, 0, cluster=2),
         backup(3 * HOUR, cluster=2, revision=10**9, url="laptop"),
         backup(0, cluster=2, revision=10**9),
     ],
-    ids=["unrelated", "unrelated and empty", "trial restore", "old cluster still runs"],
+    ids=["unrelated", "trial restore", "old cluster still runs"],
 )
 def test_unrelated_clusters_must_be_chosen_by_name(other: Backup) -> None:
     own = backup(HOUR)
@@ -251,7 +257,8 @@ def test_empty_clusters_do_not_supersede_each_other() -> None:
     first = recorded(backup(HOUR, 0))
     second = recorded(backup(2 * HOUR, 0), first, generation=1)
     branches = Branches(Storage(), Listing([[first], [second]], {}))
-    assert current_histories(branches, lambda _: True) == [[first], [second]]
+    with counting_keys():
+        assert current_histories(branches) == [[first], [second]]
 
 
 @pytest.mark.parametrize("count", [1, 3])

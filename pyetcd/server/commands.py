@@ -158,7 +158,7 @@ class RaiseRevisions(NamedTuple):
     floor: int
     # The proposer's Unix time in nanoseconds
     clock: int
-    # The term in which `--force-new-cluster` wrote the entry, or 0 after a restore
+    # The term in which `--force-new-cluster` or `after_fork.py` wrote it, or 0 after a restore
     forced_term: int
 
 

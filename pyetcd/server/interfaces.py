@@ -25,6 +25,8 @@ class RaftNode(Protocol):
 
     @property
     def forked_peers(self) -> list[int]: ...
+    @property
+    def fork_index(self) -> int: ...
 
     # The number of heartbeats that were sent a whole interval late
     late_heartbeats: int

@@ -318,6 +318,11 @@ class Node:
         """The servers that this one ignores, because they have another history."""
         return self._history.forked_peers
 
+    @property
+    def fork_index(self) -> int:
+        """The highest index by which a peer's history is known to differ, or 0 if none does."""
+        return self._history.fork_index
+
     def wait_for_log(self, done: Callable[[], None]) -> None:
         """Call `done` once all pending log writes finish, which is never if the disk hangs."""
         self._storage.wait_for_log(done)

@@ -25,6 +25,7 @@ class SimulatedNode:
     def __init__(self, process: Process, server: MemberServer) -> None:
         self.late_heartbeats = 0
         self.forked_peers: list[int] = []
+        self.fork_index = 0
         self._process = process
         self._server = server
         self._leadership = Leadership(0, 0, "follower")

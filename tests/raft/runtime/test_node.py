@@ -737,6 +737,7 @@ async def test_fork_is_recorded_or_else_the_log_says_so(tmp_path: Path, caplog, 
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=10_000).start()
     world.hear([Envelope(2, 1, 2, Append(1, 1, 2, [Entry(2, 2, NORMAL, b"a")]))])
     await until(lambda: world.node.core.log.stable_index == 2)
+    world.node.report_reachable(2)
     world.files.fails_creates = not can_mark
     summary = LogSummary(2, [Sample(1, 1, 0), Sample(2, 3, 31)], is_leader=True, wants_reply=False)
     world.node.receive([Envelope(2, 1, 3, summary)])

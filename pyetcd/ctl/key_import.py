@@ -21,7 +21,8 @@ from pyetcd.ctl.v3.connection import (
 )
 from pyetcd.ctl.v3.output import counted, quoted, text
 from pyetcd.ctl.v3.stale_keys import StaleKeys, find_stale
-from pyetcd.ctl.v3.transactions import MAX_BYTES, MAX_NESTED, parts, read_each
+from pyetcd.ctl.v3.stored_lists import Change, divide, find_stale_items
+from pyetcd.ctl.v3.transactions import LIMITS, MAX_NESTED, fits, read_each
 from pyetcd.ctl.v3.undo import reimport_command
 from pyetcd.ctl.v3.worker_states import State, States, check_folder, read_states, wait_for_workers
 from pyetcd.protocol.messages import rpc
@@ -72,8 +73,9 @@ def import_(
 ) -> None:
     """Import keys from a YAML, JSON, TOML or .env file.
 
-    Nested mappings become folders. The whole file, which can be up to 256 MiB, is validated before
-    anything is written. With --snap, import v2 keys from an etcd 0.4 snapshot instead.
+    Nested mappings become folders, and a list replaces the stored list. The whole file, which can
+    be up to 256 MiB, is validated before anything is written. With --snap, import v2 keys from an
+    etcd 0.4 snapshot instead.
 
     With --wait, the exit code is 1 if a worker rejects the settings or does not receive them in
     time, or if no worker reports. The keys are imported in any case.
@@ -125,15 +127,18 @@ def import_(
         if reader.lacks_values:
             _check_missing_values([kv.key for kv in changed if kv.key in current])
         plan = [Planned(kv.key, current.get(kv.key), kv) for kv in changed]
-        batches = [Batch([_put(kv, current) for kv in part]) for part in parts(changed)]
         if prune:
             stale = await find_stale(cluster, folder, named, MAX_NESTED)
             if stale.kvs and not current:
                 _check_doubled_prefix(folder, named)
-            plan += [Planned(kv.key, kv, None) for kv in stale.kvs]
-            batches = [_pruning_batch(batches, stale)]
-        elif folder:
-            await _report_stale(cluster, folder, named)
+            _check_pruning_fits(Change(changed, stale.kvs))
+        else:
+            stale = await find_stale_items(cluster, reader.lists, named)
+            if folder:
+                await _report_stale(cluster, folder, named | {kv.key for kv in stale.kvs})
+        plan += [Planned(kv.key, kv, None) for kv in stale.kvs]
+        changes = divide(Change(changed, stale.kvs), reader.lists, current)
+        batches = [_batch(change, current, stale.revision) for change in changes]
         applied = None
         if is_preview:
             preview(settings, plan, with_diff=with_diff)
@@ -236,19 +241,20 @@ async def _report_stale(cluster: ClusterClient, folder: bytes, named: set[bytes]
             click.echo(f"  {quoted(kv.key)}", err=True)
 
 
-def _pruning_batch(batches: list[Batch], stale: StaleKeys) -> Batch:
-    """Return one transaction with all puts and deletions. Raises Failed if they do not fit."""
-    puts = [put for batch in batches for put in batch.puts]
-    pruned = [kv.key for kv in stale.kvs]
-    sent = [*(KeyValue(put.key, value=put.value) for put in puts), *map(KeyValue, pruned)]
-    if len(list(parts(sent))) > 1:
-        limits = f"{MAX_NESTED:,} keys and {MAX_BYTES >> 20} MiB"
-        remedy = "import without --prune" if puts else "delete some of the keys with del"
+def _check_pruning_fits(change: Change) -> None:
+    if not fits(change.sent()):
+        remedy = "import without --prune" if change.puts else "delete some of the keys with del"
         raise failure(
-            f"the change does not fit one transaction, which holds {limits}",
+            f"the change does not fit one transaction, which holds {LIMITS}",
             hint=f"nothing was changed; {remedy} first, and then repeat this command",
         )
-    return Batch(puts, conditions=stale.conditions(len(puts)), pruned=pruned)
+
+
+def _batch(change: Change, current: dict[bytes, KeyValue], revision: int) -> Batch:
+    """Return a transaction that fails if a key that it deletes has changed after `revision`."""
+    puts = [_put(kv, current) for kv in change.puts]
+    stale = StaleKeys(sorted(change.stale, key=lambda kv: kv.key), revision)
+    return Batch(puts, conditions=stale.conditions(len(puts)), pruned=[kv.key for kv in stale.kvs])
 
 
 def _check_doubled_prefix(folder: bytes, named: set[bytes]) -> None:

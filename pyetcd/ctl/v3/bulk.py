@@ -54,7 +54,7 @@ class Batch:
     # The sources of a move
     deletions: list[rpc.DeleteRangeRequest] = field(default_factory=list)
     conditions: list[rpc.Compare] = field(default_factory=list)
-    # The keys that an import deletes. Such a batch is the only one, and may have no puts.
+    # The keys that an import deletes. Such a batch may have no puts.
     pruned: list[bytes] = field(default_factory=list)
     # Completes the batch just before it is written
     prepare: Callable[[Batch], Awaitable[None]] | None = None
@@ -137,7 +137,8 @@ async def _write(
                 response = await change(cluster, batch.operations(), batch.conditions)
             except BaseException as error:
                 if revisions and _may_be_applied(error):
-                    keys = f"{counted(len(batch.puts))}, starting at {quoted(batch.puts[0].key)}"
+                    targets = batch.targets()
+                    keys = f"{counted(len(targets))}, starting at {quoted(targets[0])}"
                     doubt = f"this may also have {verb} {keys}, which the undo does not cover"
                     click.echo(f"Warning: {doubt}", err=True)
                 raise
@@ -191,12 +192,13 @@ async def _validate(cluster: ClusterClient, batches: Sequence[Batch]) -> None:
     if len(batches) == 1 and sum(map(_size, largest.puts)) < MAX_BYTES:
         return
     for batch in batches:
-        never = rpc.Compare(rpc.CompareResult.LESS, key=batch.puts[0].key, version=0)
+        never = rpc.Compare(rpc.CompareResult.LESS, key=batch.targets()[0], version=0)
         try:
             await change(cluster, batch.operations(with_values=batch is largest), [never])
         except ClientError as error:
-            hint, put = "nothing was changed", max(batch.puts, key=_size)
-            if batch is largest:
+            hint = "nothing was changed"
+            if batch is largest and batch.puts:
+                put = max(batch.puts, key=_size)
                 hint += f"; the largest key is {quoted(put.key)}, with {_size(put):,} bytes"
             raise failure(error, hint=hint) from error
 

@@ -1,8 +1,10 @@
 """The `export` command, which etcdctl does not have."""
 
+import re
 import secrets
 from dataclasses import replace
 from pathlib import Path
+from typing import Final
 
 import click
 
@@ -18,6 +20,8 @@ from pyetcd.ctl.v3.transactions import read_keys
 from pyetcd.v3.key_files.formats import SETTINGS_FORMATS, format_of
 from pyetcd.v3.key_files.writing import is_yaml_name, to_text
 
+_SETTINGS_SUFFIX: Final = re.compile(r"\.(toml|env|flaskenv|dotenv)\b", re.IGNORECASE)
+
 
 @click.command("export", cls=GoCommand)
 @PREFIX
@@ -31,6 +35,11 @@ def export(settings: Settings, key: str, name: str = "-", *, prefix: bool) -> No
 
     Example: pyetcdctl export --prefix /app/ app.yaml
     """
+    if format_of(name, b"") in SETTINGS_FORMATS and _SETTINGS_SUFFIX.search(Path(name).name):
+        raise bad_arguments(
+            f"export cannot write TOML or .env files such as {name}",
+            "use a name that ends in .json or .yaml",
+        )
     as_yaml = settings.output == "yaml" or is_yaml_name(name)
     if settings.output == "yaml":
         settings = replace(settings, output="simple")
@@ -44,10 +53,6 @@ def export(settings: Settings, key: str, name: str = "-", *, prefix: bool) -> No
             _write(name, content)
         except OSError as error:
             raise bad_arguments(f"cannot write {name}: {error.strerror}") from error
-        if format_of(name, b"") in SETTINGS_FORMATS:
-            written = "YAML" if as_yaml else "JSON"
-            problem = f"{name} now contains {written}, because export cannot write TOML or .env"
-            click.echo(f"Warning: {problem}; use a name that ends in .json or .yaml", err=True)
 
     with_cluster(settings, action)
 

@@ -24,6 +24,7 @@ MAX_BYTES: Final = 1024**2
 # The maximum number of keys in a batch. This can exceed MAX_OPERATIONS because a large batch is
 # split into nested transactions.
 MAX_NESTED: Final = 4000
+LIMITS: Final = f"{MAX_NESTED:,} keys and {MAX_BYTES >> 20} MiB"
 # Keys per read request, kept low because each value can exceed 1 MB.
 _PAGE_KEYS: Final[StepSize] = 100
 
@@ -44,18 +45,28 @@ def nested(operations: Sequence[RequestOp], max_operations: int) -> list[Request
     return None
 
 
+def has_room(keys: int, size: int) -> bool:
+    """Return whether one transaction can hold this many keys and bytes."""
+    return keys <= MAX_NESTED and size <= MAX_BYTES
+
+
 def parts(kvs: Iterable[KeyValue]) -> Iterator[list[KeyValue]]:
     """Split keys into batches that each fit in one transaction."""
     part: list[KeyValue] = []
     size = 0
     for kv in kvs:
         size += len(kv.key) + len(kv.value)
-        if part and (size > MAX_BYTES or len(part) == MAX_NESTED):
+        if part and not has_room(len(part) + 1, size):
             yield part
             part, size = [], len(kv.key) + len(kv.value)
         part.append(kv)
     if part:
         yield part
+
+
+def fits(kvs: Iterable[KeyValue]) -> bool:
+    """Return whether keys fit in one transaction."""
+    return len([*parts(kvs)]) <= 1
 
 
 async def change(

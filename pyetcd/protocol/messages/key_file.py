@@ -21,3 +21,6 @@ class ParseFileResponse(RareMessage):
     kvs: list[KeyValue] = field(1, [KeyValue])
     # Warnings about content that may not have been parsed as its author intended
     warnings: list[str] = field(2, [str])
+    # The full key of each list that is not inside another one. The list replaces that key and the
+    # keys in the folder of that name.
+    lists: list[bytes] = field(3, [bytes])

@@ -25,6 +25,7 @@ _JSON_SCALARS: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_co
 # the value (title: Issue #42).
 LOST_VALUE: Final = re.compile(r"[ \t]+(#+[^\s#]\S{,200})")
 LOST_END: Final = re.compile(r"[ \t]+(#(?:[0-9]+|[0-9a-fA-F]{3}|[0-9a-fA-F]{6,8}))\b")
+TEXT_OR_COMMENT: Final = "quote it if it is text, or add a space after # if it is a comment"
 # YAML's numbers in base 8, 16, 2 and 60, and its infinities. Python misreads or rejects these.
 _OTHER_NUMBER: Final = re.compile(
     r"[-+]?(0[0_]*+[1-7]_*+[0-7][0-7_]*|0[xob][0-9a-fA-F_]+|[1-9][0-9_]*+(:[0-5]?[0-9])+(\.[0-9_]*)?"
@@ -205,7 +206,7 @@ class _Yaml:
             if lost := pattern.match(self._text, event.end_mark.index):
                 result = f"is only {excerpt(value)}" if value else "is empty"
                 cause = f"{excerpt(lost[1])} starts a comment, so the value {result}"
-                self._warn(f"line {event.end_mark.line + 1}: {cause}; quote it if it is text")
+                raise InvalidFile(f"{cause}; {TEXT_OR_COMMENT}", event.end_mark.line + 1)
         if isinstance(event, yaml.MappingStartEvent):
             node = Node(line, (yield from self._mapping(depth + 1)))
         elif isinstance(event, yaml.SequenceStartEvent):

@@ -13,6 +13,7 @@ from dotenv.parser import parse_stream
 from pyetcd.v3.key_files.documents import (
     LOST_END,
     LOST_VALUE,
+    TEXT_OR_COMMENT,
     InvalidFile,
     Node,
     Steps,
@@ -54,23 +55,23 @@ def parse_env(data: bytes, warn: Callable[[str], None]) -> Steps[Node]:
             raise InvalidFile("expected NAME=value, or a comment that starts with #", line)
         if earlier := variables.get(name):
             warn(f"line {line}: {excerpt(name)} replaces its value from line {earlier.line}")
-        if doubt := _doubt(value, written):
-            warn(f"line {line}: the value of {excerpt(name)} {doubt}")
+        if mistake := _mistake(value, written):
+            raise InvalidFile(f"the value of {excerpt(name)} {mistake}", line)
         variables[name] = Node(line, value)
     return Node(1, variables)
 
 
-def _doubt(value: str, written: str) -> str:
-    """Return why a value may not be what its author has meant, or "" if there is no reason."""
+def _mistake(value: str, written: str) -> str:
+    """Return why a value is not what its author has meant and how to correct it, or else ""."""
     quote = written.lstrip()[:1]
     if quote != "'" and _VARIABLE.search(value):
-        return "contains ${...}, which is not expanded; use single quotes if it is text"
+        return "contains ${...}, which is not expanded; write it out, or use single quotes for text"
     if quote in ("\N{LEFT DOUBLE QUOTATION MARK}", "\N{LEFT SINGLE QUOTATION MARK}"):
-        return "keeps its typographic quotes"
+        return "would keep its typographic quotes; use straight ones"
     if _ESCAPE_IN_PATH.match(written):
         return _UNQUOTE
     if LOST_VALUE.match(written):
-        return "is empty, because # starts a comment; quote it if it is text"
+        return f"is empty, because # starts a comment; {TEXT_OR_COMMENT}"
     if quote not in "'\"" and LOST_END.match(written, written.find(value) + len(value)):
-        return "ends at #, which starts a comment; quote it if it is text"
+        return f"ends at #, which starts a comment; {TEXT_OR_COMMENT}"
     return ""

@@ -27,6 +27,6 @@ def format_of(file_name: str, data: bytes) -> str:
     named = next((part for part in reversed(parts) if part in FORMATS), "")
     if named not in SETTINGS_FORMATS:
         return "json" if named == "json" else ""
-    # `export` writes YAML or JSON under any name, such as prod.env.
+    # The output of `export` can be saved under any name, such as prod.env.
     first = _FIRST_LINE.search(data[:_SNIFFED_BYTES].decode("utf-8-sig", "replace"))
     return "" if first and _YAML_OR_JSON.match(first[1]) else named

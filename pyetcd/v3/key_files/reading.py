@@ -62,8 +62,11 @@ class KeyFileReader:
         self._strip = as_folder(strip)
         self._lines: dict[bytes, int] = {}
         self._needs_values = needs_values
-        self._alterations = Alterations()
+        self._alterations = Alterations(self.format)
         self.kvs: list[KeyValue] = []
+        # The final key of each list that is not inside another one. Such a list replaces that key
+        # and all keys in the folder of that name.
+        self.lists: list[bytes] = []
         # Whether the file is `get` output without any values, because it was made with --keys-only
         # or because all values are empty
         self.lacks_values = False
@@ -115,6 +118,8 @@ class KeyFileReader:
                 yield from self._top_level(name, node, may_be_export=may_be_export)
         if not self.kvs:
             raise InvalidFile("the file contains no keys")
+        if errors := [*self._alterations.errors()]:
+            raise InvalidFile("\n".join(errors))
         self.warnings += self._alterations.warnings()
 
     def _top_level(self, name: str, node: Node, *, may_be_export: bool) -> Steps[None]:
@@ -125,13 +130,13 @@ class KeyFileReader:
             self._alterations.check_name(key, name)
         if may_be_export and (record := _record(name, node)):
             if _fields(node).keys() == {"text"}:
-                self._warn_of_ambiguous_record(name, node.line)
+                self._report_ambiguous_record(name, node.line, is_setting=is_setting)
             elif is_setting:
                 self._alterations.add_record(key)
             yield self._add(record, node.line)
             return
         if is_setting or isinstance(node.content, dict):
-            self._alterations.check_value(key, node)
+            self._alterations.check_value(key, node, may_be_exported="/" in name)
         yield from self._flatten(key, node)
 
     def _warn(self, text: str) -> None:
@@ -140,26 +145,41 @@ class KeyFileReader:
         else:
             self.warnings[_MAX_WARNINGS:] = ["further warnings are not shown"]
 
-    def _warn_of_ambiguous_record(self, name: str, line: int) -> None:
-        """Warn that `name: {text: x}` may be nested data, as `export` never uses this form."""
-        self._warn(
-            f'line {line}: "text" is taken as the value of {excerpt(name)}; to store it'
+    def _report_ambiguous_record(self, name: str, line: int, *, is_setting: bool) -> None:
+        """Report that `name: {text: x}` may be nested data, as `export` never uses this form."""
+        problem = (
+            f'"text" is taken as the value of {excerpt(name)}; to store it'
             f" under its own key, name it {excerpt(f'{name}/text')} at the top level"
         )
+        if is_setting:
+            raise InvalidFile(problem, line)
+        self._warn(f"line {line}: {problem}")
 
     def _flatten(self, name: bytes, root: Node) -> Steps[None]:
-        # Use an explicit stack, because aliases can nest more deeply than `MAX_DEPTH`.
-        stack = [iter([(name, root)])]
+        # Use an explicit stack, because aliases can nest more deeply than `MAX_DEPTH`. Each level
+        # also says whether it is inside a list.
+        stack = [(iter([(name, root)]), False)]
         while stack:
-            if (child := next(stack[-1], None)) is None:
+            children, is_in_list = stack[-1]
+            if (child := next(children, None)) is None:
                 stack.pop()
                 continue
             name, node = child
+            if isinstance(node.content, list) and not is_in_list:
+                is_in_list = self._add_list(name)
             if node.content and isinstance(node.content, dict | list):
-                stack.append(self._children(name, node.content))
+                stack.append((self._children(name, node.content), is_in_list))
                 yield len(name)
             else:
                 yield self._add(KeyValue(name, value=_value(node)), node.line)
+
+    def _add_list(self, name: bytes) -> bool:
+        """Record a list under its final name, and return whether the prefixes leave it one."""
+        folder = name.removesuffix(b"/") + b"/"
+        key = _joined(self._prefix, folder[len(self._strip) :]).removesuffix(b"/")
+        if has_name := bool(key) and folder.startswith(self._strip):
+            self.lists.append(key)
+        return has_name
 
     def _children(
         self, name: bytes, content: list[Node] | dict[str, Node]

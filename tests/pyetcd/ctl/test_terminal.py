@@ -78,13 +78,15 @@ def test_folder_is_explained(etcd, capsys, monkeypatch, name, output):
 
 
 @pytest.mark.parametrize(
-    ("name", "warns"), [("a.toml", True), (".env.local", True), ("env.json", False), ("a", False)]
+    ("name", "is_refused"),
+    [("a.toml", True), (".env.local", True), ("env.json", False), ("test-env", False)],
 )
-def test_export_warns_if_the_name_suggests_another_format(etcd, capsys, tmp_path, name, warns):
+def test_export_leaves_a_file_of_another_format_alone(etcd, capsys, tmp_path, name, is_refused):
     etcd.client.put("a", "1")
-    assert run(["--endpoints", etcd.url, "export", "a", str(tmp_path / name)]) == 0
-    assert (tmp_path / name).read_text().startswith("{")
-    assert (f"{name} now contains JSON" in capsys.readouterr().err) == warns
+    (file := tmp_path / name).write_text("a=2")
+    assert run(["--endpoints", etcd.url, "export", "a", str(file)]) == 128 * is_refused
+    assert file.read_text().startswith("a=2" if is_refused else "{")
+    assert ("ends in .json" in capsys.readouterr().err) == is_refused
 
 
 def test_lock_does_not_explain_how_to_find_an_owner_that_it_names(etcd):

@@ -34,7 +34,7 @@ def revision(etcd) -> int:
 
 @pytest.mark.parametrize("flags", [[], ["--diff"]])
 def test_stale_keys_are_named_but_kept(etcd, load, capfd, flags):
-    assert load("hosts: [a, b]", *flags) == 0
+    assert load("hosts/0: a\nhosts/1: b", *flags) == 0
     output = capfd.readouterr()
     assert output.out == "2 keys had the same value\n"
     assert 'lacks 1 key, which --prune would delete:\n  "/app/hosts/2"\n' in output.err
@@ -170,3 +170,44 @@ def test_large_import_announces_its_total(load, capfd, monkeypatch, count):
     monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 2)
     assert load(f"new: {[*range(count)]}") == 0
     assert ("writing 5 keys in 3 transactions\n" in capfd.readouterr().err) == (count == 5)
+
+
+def test_list_replaces_the_stored_list_in_one_revision(etcd, load, capfd):
+    assert load("users: [{name: ann, admin: true}, {name: bob}]") == 0
+    etcd.client.put("/app/users2", "x")
+    etcd.client.put("/app/users/lock", "x", lease=etcd.client.lease_grant(600))
+    spared = {
+        key: value for key, value in stored(etcd).items() if value not in b"ann true bob".split()
+    }
+    for items, expected in (
+        ("[{name: bob}]", {"/app/users/0/name": b"bob"}),
+        ("[]", {"/app/users": b"[]"}),
+        ("[[a]]", {"/app/users/0/0": b"a"}),
+    ):
+        before, start = stored(etcd), revision(etcd)
+        assert load(f"users: {items}", "--dry-run", "--exit-code") == 1
+        assert "delete /app/users" in capfd.readouterr().out
+        assert stored(etcd) == before
+        assert load(f"users: {items}") == 0
+        assert (stored(etcd), revision(etcd)) == (spared | expected, start + 1)
+
+
+def test_large_import_never_shows_half_of_a_list(etcd, load, capfd, monkeypatch):
+    def lists_since(start: int, name: str) -> set[tuple[bytes, ...]]:
+        listings = (
+            etcd.client.get_prefix(f"/app/{name}/", revision=number).kvs
+            for number in range(start, revision(etcd) + 1)
+        )
+        return {
+            tuple(kv.value for kv in kvs) for kvs in listings if kvs and kvs[0].key.endswith("/0")
+        }
+
+    monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 3)
+    start = revision(etcd)
+    assert load("a: 1\nb: 2\nhosts: [b, c]\nnew: [a, b, c, d, e]") == 0
+    assert lists_since(start, "hosts") == {(b"a", b"b", b"c"), (b"b", b"c")}
+    assert lists_since(start, "new") == {(b"a", b"b", b"c", b"d", b"e")}
+    before = stored(etcd)
+    assert load("a: 2\nnew: [b, c, d, e]") == 1
+    assert 'the list "/app/new" does not fit' in capfd.readouterr().err
+    assert stored(etcd) == before

@@ -195,13 +195,15 @@ def test_invalid_file_changes_nothing(
     assert not values(etcd.client)
 
 
-def test_import_warns_about_a_field_that_does_not_become_a_key(etcd, ctl, tmp_path: Path) -> None:
+def test_import_reports_a_field_that_does_not_become_a_key(etcd, ctl, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("logo: {base64: aGk=}\nbanner:\n  text: Sale\n")
     code, output = ctl("import", str(tmp_path / "file"), "--prefix", "app/")
-    assert (code, output.count("Warning")) == (0, 2)
-    assert '"logo": settings(nested=True) reads a binary value' in output
+    assert (code, values(etcd.client)) == (128, {})
     assert 'line 2: "text" is taken as the value of "banner"' in output
-    assert values(etcd.client) == {"app/banner": b"Sale", "app/logo": b"hi"}
+    (tmp_path / "file").write_text("logo: {base64: aGk=}\nbanner/text: Sale\n")
+    code, output = ctl("import", str(tmp_path / "file"), "--prefix", "app/")
+    assert '"logo": settings(nested=True) reads a binary value' in output
+    assert (code, values(etcd.client)) == (0, {"app/banner/text": b"Sale", "app/logo": b"hi"})
 
 
 def test_export_to_a_full_disk_keeps_the_earlier_file(

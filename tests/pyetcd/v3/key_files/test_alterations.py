@@ -1,6 +1,6 @@
 """A model gets the same values through `import` and `settings` as from the parsed file.
 
-Otherwise, `import` warns and names the key.
+Otherwise, `import` fails or warns, and names the key.
 """
 
 import json
@@ -105,6 +105,9 @@ def test_model_gets_what_the_file_says_or_import_names_the_key(file_format, data
         values, warnings = imported(text, file_format)
     except InvalidFile as error:
         assume(not (doubtful and "is in the file twice" in str(error)))
+        # The rejected value may be below a doubtful name.
+        if any(excerpt(key).removesuffix('"') in str(error) for key in doubtful):
+            return
         raise
     for key in doubtful:
         assert excerpt(key) in warnings
@@ -123,12 +126,25 @@ def test_model_gets_what_the_file_says_or_import_names_the_key(file_format, data
         ("toml", "[[a]]\n[a.ports]\n1 = 80\n0 = 81", "a/0/ports", "a list"),
         ("toml", 'log = "null"', "log", "as None"),
         ("env", "HOSTS=[]", "HOSTS", "as None"),
-        ("json", '{"a": ["{}"]}', "a/0", "as None"),
+        ("json", '{"exported/a": "{}"}', "exported/a", "as None"),
         ("json", '{"logo": {"base64": "aGk="}}', "logo", "one string"),
+        ("yaml", "a: {b: !!binary gAA=}", "a/b", "one string"),
         ("yaml", "a: {010: x}", "010", "stored as written"),
+    ],
+)
+def test_difference_is_named_with_its_remedy(file_format, text, key, advice):
+    _, warnings = imported(text, file_format)
+    assert excerpt(key) in warnings
+    assert advice in warnings
+
+
+@pytest.mark.parametrize(
+    ("file_format", "text", "key", "advice"),
+    [
+        ("json", '{"a": ["{}"]}', "a/0", "remove the quotes"),
+        ("toml", 'a = "[]"', "a", "remove the quotes"),
         ("yaml", "a: !!str null", "a", "as None"),
         ("yaml", "a: &x 'null'\nb: {c: *x}", "b/c", "as None"),
-        ("yaml", "a: {b: !!binary gAA=}", "a/b", "one string"),
         *[("yaml", f"a: {null}", "a", "use null") for null in ("", "~", "Null", "!!null ''")],
         *[
             ("yaml", f"a: {number}", "a", "use decimal")
@@ -136,10 +152,9 @@ def test_model_gets_what_the_file_says_or_import_names_the_key(file_format, data
         ],
     ],
 )
-def test_difference_is_named_with_its_remedy(file_format, text, key, advice):
-    _, warnings = imported(text, file_format)
-    assert excerpt(key) in warnings
-    assert advice in warnings
+def test_wrong_value_is_refused_with_its_remedy(file_format, text, key, advice):
+    with pytest.raises(InvalidFile, match=f"{excerpt(key)}.*{advice}"):
+        imported(text, file_format)
 
 
 @pytest.mark.parametrize(
@@ -162,11 +177,10 @@ def test_export_gets_no_warning(options):
 
 
 def test_file_without_a_prefix_is_checked_below_its_top_level():
-    _, warnings = imported("app/config: {proxy: ~}", "yaml", prefix=b"")
-    assert warnings.startswith('"app/config/proxy": ')
+    with pytest.raises(InvalidFile, match=r'^"app/config/proxy": '):
+        imported("app/config: {proxy: ~}", "yaml", prefix=b"")
 
 
-def test_many_keys_of_one_kind_share_a_short_warning():
-    _, warnings = imported(json.dumps({"a": ["null"] * 1000}), "json")
-    assert '"a/19", ...: ' in warnings
-    assert len(warnings.splitlines()) == 1
+def test_many_keys_of_one_kind_share_a_short_message():
+    with pytest.raises(InvalidFile, match=r'^.*"a/19", \.\.\.: .*$'):
+        imported(json.dumps({"a": ["null"] * 1000}), "json")

@@ -83,26 +83,29 @@ def test_yaml_with_any_path_as_its_first_name_is_not_taken_for_variables(key):
 
 
 @pytest.mark.parametrize(
-    ("text", "value", "warning"),
+    ("text", "reason"),
     [
-        ("A=1\n\n\nA=2", "2", 'line 4: "A" replaces its value from line 1'),
-        ("A=${PATH}", "${PATH}", "not expanded"),
-        (r'A="C:\temp"', "C:\temp", "Windows path"),
-        (r'A=".\bin"', ".\bin", "remove the quotes"),
-        (r"A='\\server\share'", r"\server\share", "remove the quotes"),
-        (r'A="\\server\share"', r"\server\share", "remove the quotes"),
-        ("A='C:\\data\\'\n# '", "C:\\data'\n# ", "remove the quotes"),
-        ("A = #Xk29pq", "", "is empty, because # starts a comment"),
-        ("export A=\t#ff0000 # red", "", "is empty, because # starts a comment"),
-        ("A=Issue #42", "Issue", "starts a comment"),
-        ("A=“b”", "“b”", "typographic quotes"),
+        ("A=${PATH}", "not expanded"),
+        (r'A="C:\temp"', "Windows path"),
+        (r'A=".\bin"', "remove the quotes"),
+        (r"A='\\server\share'", "remove the quotes"),
+        (r'A="\\server\share"', "remove the quotes"),
+        ("A='C:\\data\\'\n# '", "remove the quotes"),
+        ("A = #Xk29pq", "is empty, because # starts a comment"),
+        ("export A=\t#ff0000 # red", "is empty, because # starts a comment"),
+        ("A=Issue #42", "starts a comment"),
+        ("A=“b”", "typographic quotes"),
     ],
 )
-def test_doubtful_variable_causes_a_warning(text, value, warning):
-    keys, [only] = read(".env", text)
-    assert keys == {"A": value}
-    assert warning in only
-    assert "Xk29pq" not in only
+def test_variable_that_would_be_stored_wrongly_is_refused(text, reason):
+    with pytest.raises(InvalidFile, match=f"line 1: .*{reason}") as caught:
+        read(".env", text)
+    assert "Xk29pq" not in str(caught.value)
+
+
+def test_repeated_variable_causes_a_warning():
+    warning = 'line 4: "A" replaces its value from line 1'
+    assert read(".env", "A=1\n\n\nA=2") == ({"A": "2"}, [warning])
 
 
 @pytest.mark.parametrize(

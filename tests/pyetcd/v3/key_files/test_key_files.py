@@ -1,7 +1,7 @@
 """Files as people save them are imported correctly, or refused with the line and the cause."""
 
 import json
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import pytest
 import yaml
@@ -159,7 +159,7 @@ def test_json_is_parsed_as_by_the_standard_library_after_any_typo() -> None:
 
 
 @pytest.mark.parametrize(
-    ("content", "warning"),
+    ("content", "error"),
     [
         ("color: #ff0000", 'line 1: "#ff0000" starts a comment, so the value is empty'),
         ("ü😀: 本\r\nrooms:\r\n  - #general\r\n", 'line 3: "#general" starts a comment'),
@@ -169,16 +169,30 @@ def test_json_is_parsed_as_by_the_standard_library_after_any_typo() -> None:
     ],
 )
 @pytest.mark.parametrize("loader", [documents._LOADER, yaml.BaseLoader])
-def test_comment_that_looks_like_a_value_is_reported(monkeypatch, loader, content, warning) -> None:
+def test_comment_that_looks_like_a_value_is_refused(monkeypatch, loader, content, error) -> None:
     monkeypatch.setattr(documents, "_LOADER", loader)
-    reader = KeyFileReader(content.encode())
+    with pytest.raises(InvalidFile, match=error) if error else nullcontext():
+        KeyFileReader(content.encode()).read()
+
+
+@pytest.mark.parametrize(
+    ("content", "options", "lists"),
+    [
+        ("a: [[1], {b: [2]}]\nc: {d: []}\ne: {0: x}", {"prefix": b"p"}, [b"p/a", b"p/c/d"]),
+        ("/old/a/: [1]", {"prefix": b"/new/", "strip": b"/old"}, [b"/new/a"]),
+        ("a: [1]", {"prefix": b"b", "strip": b"a"}, [b"b"]),
+        ("a: [{b: [1]}]", {"strip": b"a/0"}, [b"b"]),
+        ("a: [1]", {"strip": b"a"}, []),
+    ],
+)
+def test_outermost_lists_are_named_by_their_final_keys(content, options, lists) -> None:
+    reader = KeyFileReader(content.encode(), **options)
     reader.read()
-    found = [text for text in reader.warnings if "nested=True" not in text]
-    assert [warning in text for text in found] == ([True] if warning else [])
+    assert reader.lists == lists
 
 
 def test_warnings_are_limited() -> None:
-    reader = KeyFileReader("".join(f"k{number}: #fff\n" for number in range(50)).encode())
+    reader = KeyFileReader("".join(f"0x{number}: a\n" for number in range(50)).encode())
     reader.read()
     assert reader.warnings[20:] == ["further warnings are not shown"]
 

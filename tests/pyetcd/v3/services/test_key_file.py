@@ -44,3 +44,8 @@ def test_formats_whose_parsers_cannot_pause_have_a_lower_limit(client, name: str
     large = ParseFileRequest(b"a=1" + b" " * (32 << 10), name=name)
     assert "larger than 32 KiB; use pyetcdctl" in str(client.ask("KeyFile.Parse", large))
     assert client.ask("KeyFile.Parse", ParseFileRequest(b"a=1", name=name)).kvs[0].value == b"1"
+
+
+def test_response_names_the_lists_with_their_prefix(client) -> None:
+    response = client.ask("KeyFile.Parse", ParseFileRequest(b"a: [1]\nb: {c: []}", prefix=b"/qa"))
+    assert response.lists == [b"/qa/a", b"/qa/b/c"]

@@ -99,7 +99,8 @@ class Application:
         folder = self._cache_folder / str(next(self._test_numbers))
         folder.mkdir(parents=True)
         os.environ[sandbox.CACHE_VARIABLE] = str(folder)
-        for settings in self._open_settings():
+        for settings in (kept := self._open_settings()):
+            settings._good.may_lose_keys = True
             if (cache := settings._good.cache) is not None:
                 cache.path = folder / cache.path.name
             settings._good.forget_offer()  # The previous test may have changed the parsed object.
@@ -116,6 +117,8 @@ class Application:
                     _wait_for(settings)
         finally:
             logger.setLevel(level)
+            for settings in kept:
+                settings._good.may_lose_keys = False
 
     def _open_settings(self) -> list[LiveSettings[Any]]:
         return [

@@ -457,7 +457,9 @@ class AsyncClient(LeaseCalls, Past, Admin):
         `value` of the returned object. If it raises an exception, the previous value stays.
 
         With `nested=True`, it receives the dictionaries and lists that `pyetcdctl import` has
-        flattened into those keys, and the values `null`, `[]` and `{}` as in JSON.
+        flattened into those keys, and the values `null`, `[]` and `{}` as in JSON. `parse`
+        then cannot be `dict`, and the deletion of all keys is rejected. A result whose `bool` field
+        holds a string is always rejected.
 
         With `report=True`, each process tells `pyetcdctl import --wait` and the web UI which
         revision it uses, and what it has rejected. For the prefix `app/config/`, it keeps one key

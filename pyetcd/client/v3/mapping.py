@@ -18,6 +18,7 @@ from typing import Final, Self, TypeAlias
 from pyetcd.client.endpoints import check_wait
 from pyetcd.client.errors import ClientError, Closed
 from pyetcd.client.forks import Origin
+from pyetcd.client.v3.async_closing import AsyncClosing
 from pyetcd.client.v3.callbacks import CallbackMisuse
 from pyetcd.client.v3.mirror import Mirror
 from pyetcd.client.v3.tenure import running
@@ -183,7 +184,7 @@ class LiveMapping(Mapping[str, bytes]):
                     log.error(text, event.kv.key, trace, type(error).__name__ + reason)
 
 
-class AsyncMapping(LiveMapping):
+class AsyncMapping(AsyncClosing, LiveMapping):  # type: ignore[misc]
     """The `LiveMapping` of an `AsyncClient`."""
 
     async def wait_for(self, revision: int = 0, *, wait_seconds: float | None = None) -> None:

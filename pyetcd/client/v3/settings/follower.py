@@ -84,6 +84,11 @@ class Follower:
 
         await first_of(catch_up(), self._until(lambda: False))
 
+    async def wait_for_change(self, seen: object) -> None:
+        """Wait until the value is not `seen`, or another one is accepted. Raises Closed."""
+        good, accepted = self._good, self._good.accepted
+        await self._until(lambda: good.value is not seen or good.accepted > accepted)
+
     async def _first_outcome(self, seconds: float | None) -> Snapshot | ClientError | None:
         source = self.source
         await self._until(lambda: source.version or source.last_failure, seconds)

@@ -10,9 +10,10 @@ from pyetcd.base.parsers.nesting import nest
 from pyetcd.base.system import real_time as time
 from pyetcd.client.errors import ClientError
 from pyetcd.client.v3.callbacks import check_function
+from pyetcd.client.v3.settings.booleans import find_unconverted
 from pyetcd.client.v3.settings.cache import CacheFile
 from pyetcd.client.v3.settings.failing_fields import explain
-from pyetcd.client.v3.settings.report import Reason
+from pyetcd.client.v3.settings.report import MAX_FIELDS, Field, Reason
 from pyetcd.client.v3.settings.snapshot import Snapshot
 from pyetcd.client.v3.wire import encoded
 
@@ -22,6 +23,9 @@ type Parse[Parsed] = Callable[[dict[str, Any]], Parsed]
 
 _NOT_ASYNC: Final = "parse runs outside the event loop, so it cannot be a coroutine function"
 _MAX_NAMED_KEYS: Final = 10
+_CONVERT: Final = (
+    "pass a function that converts the strings, such as a pydantic model's model_validate"
+)
 
 
 class InvalidSettings(ClientError):
@@ -33,6 +37,19 @@ class InvalidSettings(ClientError):
 
     original: BaseException
     _reason: Reason
+
+
+class AllKeysDeleted(ValueError):
+    """Nested settings have lost all their keys, which would reset the program to its defaults."""
+
+
+class StringInBoolField(TypeError):
+    """The program's function has left strings in fields that are declared as `bool`."""
+
+    def __init__(self, names: list[str]) -> None:
+        super().__init__(f"{', '.join(names)}: {_CONVERT}")
+        fields = tuple(Field(name, "string instead of bool") for name in names[:MAX_FIELDS])
+        self.reason = Reason(type(self).__name__, fields, len(names) - len(fields))
 
 
 class LastGood[Parsed]:
@@ -49,9 +66,16 @@ class LastGood[Parsed]:
             raise TypeError(_NOT_ASYNC)
         if nested and as_folder(encoded(prefix)) != encoded(prefix):
             raise ValueError(f"nested settings require a folder; add a slash to {prefix!r}")
+        if nested and parse is dict:
+            raise TypeError(
+                f'with dict, false would arrive as the string "false", which is true; {_CONVERT},'
+                " or `lambda keys: keys` if you want strings"
+            )
         self.prefix = prefix
         self.cache = cache
         self.snapshot: Snapshot | None = None
+        # Counts the values
+        self.accepted = 0
         # Why the cluster's keys were rejected
         self.rejection: InvalidSettings | None = None
         # On the monotonic clock, unless the value is from the latest keys that were offered
@@ -59,8 +83,10 @@ class LastGood[Parsed]:
         self._parse = parse
         self._is_nested = nested
         self._offered: dict[str, str] | None = None
-        # The keys that `_warn_of_false` has named
-        self._named: set[str] = set()
+        # Whether this process or its cache has accepted any keys
+        self._has_had_keys = False
+        # A test fixture sets this while it empties the server.
+        self.may_lose_keys = False
 
     def offer(self, snapshot: Snapshot) -> None:
         """Use and save the cluster's keys, or else set `rejection`."""
@@ -84,7 +110,9 @@ class LastGood[Parsed]:
             self.cache.save(self.snapshot)
 
     def load(self) -> Snapshot | None:
-        return None if self.cache is None else self.cache.load()
+        saved = None if self.cache is None else self.cache.load()
+        self._has_had_keys |= bool(saved and saved.values)
+        return saved
 
     def fall_back(self, saved: Snapshot | None, reason: ClientError) -> None:
         """Use the saved keys, unless they are invalid or older than an inherited value."""
@@ -107,40 +135,39 @@ class LastGood[Parsed]:
 
     def _try(self, snapshot: Snapshot) -> InvalidSettings | None:
         try:
-            value = self._parse(nest(snapshot.values) if self._is_nested else dict(snapshot.values))
-            if inspect.iscoroutine(value):
-                value.close()
-                raise TypeError(_NOT_ASYNC)
+            value = self._convert(snapshot.values)
         except KeyboardInterrupt:
             raise
         except BaseException as error:  # Even SystemExit or gevent's Timeout must not end updates.
-            reason = explain(error, snapshot.values)
+            if isinstance(error, StringInBoolField):
+                reason, advice = error.reason, f"; {_CONVERT}"
+            else:
+                reason, advice = explain(error, snapshot.values), ""
             # Anyone who may write the keys chooses their names, which must not forge log lines.
             fields = (
                 f"; failing fields: {repr(reason.list_fields())[1:-1]}" if reason.fields else ""
             )
             rejection = InvalidSettings(
                 f"the settings under {self.prefix!r} at revision {snapshot.revision} were rejected"
-                f" with {reason.error}{self._hint(snapshot.values)}{fields}"
+                f" with {reason.error}{self._hint(snapshot.values)}{fields}{advice}"
             )
             rejection.original, rejection._reason = error, reason
             return rejection
-        if self._parse is dict:
-            self._warn_of_false(snapshot.values)
         self.value, self.snapshot = value, snapshot
+        self.accepted += 1
+        self._has_had_keys = bool(snapshot.values)
         return None
 
-    def _warn_of_false(self, values: dict[str, str]) -> None:
-        names = {name for name, value in values.items() if value.lower() == "false"} - self._named
-        if names:
-            self._named |= names
-            log.warning(
-                "the settings under %r have the string 'false', which Python treats as true, in %s;"
-                " instead of dict, pass a function that converts it, such as a pydantic model's"
-                " model_validate",
-                self.prefix,
-                _list_keys(names),
-            )
+    def _convert(self, values: dict[str, str]) -> Parsed:
+        if self._is_nested and self._has_had_keys and not values and not self.may_lose_keys:
+            raise AllKeysDeleted
+        value = self._parse(nest(values) if self._is_nested else dict(values))
+        if inspect.iscoroutine(value):
+            value.close()
+            raise TypeError(_NOT_ASYNC)
+        if names := find_unconverted(value):
+            raise StringInBoolField(names)
+        return value
 
     def _hint(self, values: dict[str, str]) -> str:
         if not values:

@@ -13,6 +13,7 @@ from pyetcd.client.endpoints import check_wait
 from pyetcd.client.errors import ClientError, Closed
 from pyetcd.client.exchange import complete
 from pyetcd.client.forks import Origin, PerProcess
+from pyetcd.client.v3.async_closing import AsyncClosing
 from pyetcd.client.v3.callbacks import Helper
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.settings.cache import CacheFile
@@ -151,8 +152,17 @@ class LiveSettings[T]:
         if (rejection := self._good.rejection) is not None:
             raise copy.copy(rejection) from None
 
+    async def _wait_for_change(self, seen: T, wait_seconds: float | None) -> T:
+        wait_seconds = check_wait(wait_seconds)
+        try:
+            async with asyncio.timeout(wait_seconds):
+                await self._followers.get().wait_for_change(seen)
+        except TimeoutError:
+            raise TimeoutError(f"the settings did not change within {wait_seconds:g} s") from None
+        return self._good.value
 
-class AsyncSettings[T](LiveSettings[T]):
+
+class AsyncSettings[T](AsyncClosing, LiveSettings[T]):  # type: ignore[misc]
     """The `LiveSettings` of an `AsyncClient`."""
 
     async def wait_for(self, revision: int = 0, *, wait_seconds: float | None = None) -> None:
@@ -161,10 +171,23 @@ class AsyncSettings[T](LiveSettings[T]):
         This sends a request, so it also waits for the end of an outage. Raises InvalidSettings if
         the keys were rejected, TimeoutError after `wait_seconds`, and Closed after `close`.
         """
+        self._check_loop()
+        await self._wait_for(revision, wait_seconds)
+
+    async def wait_for_change(self, seen: T, *, wait_seconds: float | None = None) -> T:
+        """Return the newest accepted value, once it is another one than `seen`.
+
+        Pass the value that you have last used, so that you miss no change. Rejected changes and
+        outages do not end the wait. Raises TimeoutError after `wait_seconds`, and Closed after
+        `close`.
+        """
+        self._check_loop()
+        return await self._wait_for_change(seen, wait_seconds)
+
+    def _check_loop(self) -> None:
         task = self._resume().task
         if task is not None and task.get_loop() is not asyncio.get_running_loop():
             raise RuntimeError("wait for settings on the event loop of their client")
-        await self._wait_for(revision, wait_seconds)
 
     async def _open(self) -> Self:
         return await self._start(lambda step: step, Helper().run)
@@ -189,6 +212,16 @@ class BlockingSettings[T](LiveSettings[T]):
         the keys were rejected, TimeoutError after `wait_seconds`, and Closed after `close`.
         """
         self._run(self._wait_for(revision, wait_seconds))
+
+    def wait_for_change(self, seen: T, *, wait_seconds: float | None = None) -> T:
+        """Return the newest accepted value, once it is another one than `seen`.
+
+        Pass the value that you have last used, so that you miss no change. Rejected changes and
+        outages do not end the wait. Raises TimeoutError after `wait_seconds`, and Closed after
+        `close`.
+        """
+        value: T = self._run(self._wait_for_change(seen, wait_seconds))
+        return value
 
     def _open(
         self,

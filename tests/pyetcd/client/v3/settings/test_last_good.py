@@ -2,6 +2,8 @@
 
 import asyncio
 import time
+from dataclasses import dataclass, make_dataclass
+from typing import Annotated, NamedTuple
 from unittest.mock import Mock
 
 import pytest
@@ -82,19 +84,79 @@ def test_keys_that_are_rejected_again_reach_neither_the_value_nor_the_file(file)
     assert good.rejection is not None
 
 
-@pytest.mark.parametrize("nested", [False, True])
-def test_dict_gets_one_warning_for_each_key_that_is_false(caplog, nested):
-    good = LastGood("app/", dict, None, nested=nested)
-    values = {"debug": "false", "tls": "true", "country": "no"}
-    for change in ({}, {"tls": "true!"}, {"db/echo": "False"}):
-        good.offer(Snapshot(values | change, 1, 0, 0))
-    first, second = caplog.messages
-    assert "in 'debug';" in first
-    assert "in 'db/echo';" in second
-    assert good.value["debug"] == "false"
+def test_dict_is_refused_only_for_nested_settings(caplog):
+    with pytest.raises(TypeError, match="lambda keys: keys"):
+        LastGood("app/", dict, None, nested=True)
+    for good in (
+        LastGood("app/", dict, None),
+        LastGood("app/", lambda keys: keys, None, nested=True),
+    ):
+        good.offer(snapshot("false", 1))
+        assert (good.value, caplog.messages) == ({"rate": "false"}, [])
 
 
-def test_function_of_the_program_gets_no_warning_about_false(caplog):
-    good = LastGood("app/", lambda keys: keys["rate"] == "true", None)
-    good.offer(snapshot("false", 1))
-    assert (good.value, caplog.messages) == (False, [])
+@dataclass
+class Database:
+    echo: bool
+
+
+class Pair(NamedTuple):
+    echo: "bool"  # noqa: UP037
+
+
+type Switch = bool
+
+
+@pytest.mark.parametrize(
+    ("annotation", "content", "field"),
+    [
+        (bool, "true", "rate"),
+        (bool | None, "", "rate"),
+        (Annotated[Switch, "note"], "no", "rate"),
+        (list[bool], [True, "false"], "rate"),
+        (tuple[str, bool], ("a", "false"), "rate"),
+        (dict[str, bool], {"secret": "false"}, "rate"),
+        (Database, {"echo": "false"}, "rate/echo"),
+        (list[Database] | None, [Database("false")], "rate/echo"),
+        (object, Pair("false"), "rate/echo"),
+        (bool, False, ""),
+        (bool | str, "auto", ""),
+        (tuple[str, bool], ("a", True), ""),
+        (dict[str, str], {"echo": "false"}, ""),
+        ("Undefined", "false", ""),
+    ],
+)
+def test_string_in_a_bool_field_is_rejected(annotation, content, field):
+    model = make_dataclass("Config", [("rate", annotation)])
+    good = LastGood("app/", lambda _: model(content), None)
+    good.offer(snapshot("1", 1))
+    if field:
+        assert f"fields: {field} (string instead of bool); pass a" in str(good.rejection)
+    else:
+        assert (good.rejection, good.value.rate) == (None, content)
+
+
+def test_nested_settings_survive_the_deletion_of_all_keys_and_a_restart(file):
+    def start(values):
+        good = LastGood("app/", lambda keys: keys, file, nested=True)
+        saved = good.load()
+        good.offer(Snapshot(values, 1, time.time(), time.time()))
+        if good.rejection:
+            good.fall_back(saved, good.rejection)
+        return good
+
+    assert start({}).value == {}
+    running = start({"rate": "1"})
+    running.offer(Snapshot({}, 2, time.time(), time.time()))
+    for good in running, start({}):
+        assert "AllKeysDeleted" in str(good.rejection)
+        assert good.value == file.load().values == {"rate": "1"}
+    running.offer(snapshot("2", 3))
+    assert (running.value, running.rejection) == ({"rate": "2"}, None)
+
+
+def test_flat_settings_can_become_empty():
+    good = LastGood("app/", dict, None)
+    good.offer(snapshot("1", 1))
+    good.offer(Snapshot({}, 2, 0, 0))
+    assert (good.value, good.rejection) == ({}, None)

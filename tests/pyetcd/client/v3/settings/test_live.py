@@ -71,7 +71,7 @@ def test_function_gets_relative_keys_and_unchanged_text(any_client):
 def test_nested_settings_are_opt_in_and_share_the_flat_cache(any_client, tmp_path):
     any_client.put("a/hosts/0", "shop")
     file = tmp_path / "cache.json"
-    with any_client.settings("a/", dict, nested=True, cache_file=file) as config:
+    with any_client.settings("a/", lambda keys: keys, nested=True, cache_file=file) as config:
         assert config.value == {"hosts": ["shop"]}
     assert '"hosts/0": "shop"' in file.read_text()
     with any_client.settings("a/", dict) as config:
@@ -290,3 +290,38 @@ def test_program_exits_although_the_cluster_hangs_and_parse_imports_its_module(s
     for then in server.pause, server.resume:
         subprocess.run([sys.executable, "-c", "import app"], cwd=tmp_path, check=True, timeout=50)
         then()
+
+
+def test_wait_for_change_misses_no_accepted_value_and_ignores_rejected_ones(server, start):
+    config = start()
+    seen = config.value
+    config.wait_for(server.client.put("app/rate", "2"))
+    seen = config.wait_for_change(seen, wait_seconds=0)
+    assert seen == 2
+    with pytest.raises(InvalidSettings):
+        config.wait_for(server.client.put("app/rate", "invalid"))
+    with pytest.raises(TimeoutError, match="did not change"):
+        config.wait_for_change(seen, wait_seconds=0.05)
+    server.client.put("app/rate", "3")
+    seen = config.wait_for_change(seen)
+    assert seen == 3
+    threading.Timer(0.05, config.close).start()
+    with pytest.raises(Closed):
+        config.wait_for_change(seen)
+
+
+@pytest.mark.asyncio
+async def test_async_settings_announce_changes_and_close_like_a_mapping(server):
+    async with AsyncClient(server.url) as client:
+        async with await client.settings("app/", parse) as config:
+            waiting = asyncio.create_task(config.wait_for_change(config.value))
+            await client.put("app/rate", "2")
+            assert await waiting == 2
+        async with await client.mapping("app/") as mapping:
+            assert mapping == {"app/rate": b"2"}
+        others = [await client.settings("app/", parse), await client.mapping("app/")]
+        for other in others:
+            await other.close()
+        for closed in config, mapping, *others:
+            with pytest.raises(Closed):
+                await closed.wait_for(1000)

@@ -201,10 +201,10 @@ def test_invalid_file_or_option_stops_the_run_with_one_line(project, option, mes
 def test_large_files_are_stored_in_order_and_the_environment_is_restored(tmp_path, monkeypatch):
     large = {"list": [*range(300)], "a": "", "x": "x" * 900_000, "y": "y" * 900_000}
     (tmp_path / "base.json").write_text(json.dumps(large))
-    (tmp_path / "test.env").write_text("a=first\nc=${HOME}")
+    (tmp_path / "test.env").write_text("a=first\nc=0\nc=1")
     warnings = []
     kvs = read_files(["base.json app/", "test.env app/"], tmp_path, warnings.append)
-    assert ["test.env: line 2" in warning for warning in warnings] == [True]
+    assert ["test.env: line 3" in warning for warning in warnings] == [True]
     with Server() as real, Server() as server:
         monkeypatch.setenv("ETCDCTL_ENDPOINTS", real.url)
         with Application.connected(server, kvs), Client.from_environment() as client:

@@ -15,6 +15,7 @@ from pyetcd.protocol.messages.auth import Permission, Type
 from pyetcd.protocol.v3_errors import (
     AUTH_FAILED,
     AUTH_NOT_ENABLED,
+    FAILED_PRECONDITION,
     PERMISSION_NOT_GIVEN,
     REQUEST_TOO_LARGE,
     ROLE_NOT_FOUND,
@@ -175,8 +176,11 @@ class AuthService(WaitingService):
         """Replace a password. As in etcd, setting an empty one disables password login."""
         # Without auth, the sender may be anyone, and must not gain access to the v2 API.
         v2_root = self._v2_root if request.name == ROOT and self._auth.enabled else None
-        if v2_root is not None:
+        if v2_root is not None or self._has_no_password(request.name):
             await self.catch_up(request, call)
+        if request.password and self._has_no_password(request.name):
+            # etcd reports success, but ignores the password.
+            raise V3Error(*_NO_PASSWORD)
         new_hash = await self._hash_again(request, call, v2_root) if request.password else ""
         old_hash = self._auth.password_hash(request.name)
         if v2_root is not None and old_hash is not None:
@@ -184,6 +188,9 @@ class AuthService(WaitingService):
             if (command := v2_root.follow(old_hash, new_hash)) is not None:
                 await self.retrying(request, call, partial(self.server.propose, command))
         return await self._apply_change(request, call, ChangePassword(request.name, new_hash))
+
+    def _has_no_password(self, user: str) -> bool:
+        return user in self._auth.users and self._auth.password_hash(user) is None
 
     async def _hash_again(
         self, request: api.AuthUserChangePasswordRequest, call: Call, v2_root: V2Root | None
@@ -278,3 +285,9 @@ class AuthService(WaitingService):
     async def role_list(self, request: api.AuthRoleListRequest, call: Call) -> Message:
         await self.catch_up(request, call)
         return api.AuthRoleListResponse(self.header(), sorted(self._auth.roles))
+
+
+_NO_PASSWORD: Final = (
+    FAILED_PRECONDITION,
+    "etcdserver: the user was added without a password; delete it, and add it again with one",
+)

@@ -107,6 +107,18 @@ def test_authentication_without_passwords_causes_a_warning(
     assert ("auth: no administrator has a password" in caplog.text) != has_issuer
 
 
+def test_password_for_a_user_without_one_is_refused_until_the_user_is_added_again():
+    world = secured()
+    ask = partial(world.client.ask, token=world.root)
+    change = AuthUserChangePasswordRequest("eve", "new")
+    assert ask("Auth.UserAdd", AuthUserAddRequest("eve", options=UserAddOptions(True))).header
+    assert "added without a password" in ask("Auth.UserChangePassword", change)[1]
+    assert ask("Auth.UserDelete", AuthUserDeleteRequest("eve")).header
+    assert ask("Auth.UserAdd", AuthUserAddRequest("eve", "old")).header
+    assert ask("Auth.UserChangePassword", change).header
+    assert isinstance(authenticate(world.client, "eve", "new"), str)
+
+
 def test_empty_new_password_prevents_authentication():
     world = secured()
     request = AuthUserChangePasswordRequest("alice", "")

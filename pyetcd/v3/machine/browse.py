@@ -168,7 +168,7 @@ class Search:
         _check_search_size(len(text), MAX_SEARCH_BYTES, "bytes")
         # A stack of the ranges that are left to search
         self._ranges = ranges[::-1]
-        words = dict.fromkeys(word for word in text.lower().split() if word.strip(b"*"))
+        words = dict.fromkeys(word for word in _fold_case(text).split() if word.strip(b"*"))
         # Each word, split at its asterisks
         self._words = [[part for part in word.split(b"*") if part] for word in words]
         number = max(1, sum(map(len, self._words)))
@@ -193,7 +193,9 @@ class Search:
         if len(texts) == self._step_keys or len(texts) < len(names):
             self._ranges.append((names[len(texts) - 1] + b"\0", end))
         matching = [
-            name for name, text in zip(names, texts, strict=False) if self._matches(text.lower())
+            name
+            for name, text in zip(names, texts, strict=False)
+            if self._matches(_fold_case(text))
         ]
         if self._deleted:
             self._add_deletions([keys.newest(name) for name in matching], compact_revision)
@@ -211,7 +213,7 @@ class Search:
             if version and version.is_deletion:
                 version = version.previous
             texts.append(name + b"\0" + version.value if version else name)
-            size += len(texts[-1])
+            size += len(texts[-1]) * (1 if texts[-1].isascii() else _FOLDING_COST)
             if size >= self._step_bytes:
                 break
         return texts
@@ -241,6 +243,12 @@ class Search:
         self.found = nlargest(MAX_FOUND, self.found, lambda kv: (not kv.lease, kv.mod_revision))
 
 
+def _fold_case(text: bytes) -> bytes:
+    if text.isascii():
+        return text.lower()
+    return text.decode(errors="surrogateescape").casefold().encode(errors="surrogateescape")
+
+
 def _check_search_size(size: int, limit: int, unit: str) -> None:
     if size > limit:
         text = f"etcdserver: the search text has {size} {unit}; shorten it to at most {limit}"
@@ -261,3 +269,7 @@ def history(keys: Keys, key: bytes, compact_revision: int) -> list[KeyValue]:
         found.append(without_value(version))
         version = version.previous
     return found
+
+
+# How much longer it takes to fold the case of bytes that are not ASCII
+_FOLDING_COST: Final = 10

@@ -95,6 +95,13 @@ def test_search_ignores_case_and_stops_at_its_limit() -> None:
     assert found[-1].key == b"/App/%04d" % (browse.MAX_FOUND - 1)
 
 
+def test_search_ignores_case_beyond_ascii_and_in_binary_names() -> None:
+    names = ["Österreich".encode(), "Straße".encode() + b"\xff", "ΟΔΟΣ".encode()]
+    store = store_of(*names)
+    for text, name in zip(("öster", "STRASSE", "οδος"), names, strict=True):
+        assert [kv.key for kv in search(store, text.encode())] == [name]
+
+
 def test_search_matches_word_fragments_in_order() -> None:
     store = store_of(b"/shop/Cart.json", b"/json/cart", b"/cart")
     for text, expected in (

@@ -15,8 +15,7 @@ from pyetcd.protocol.messages.rpc import ResponseHeader
 
 # The maximum number of revisions in `RevertRequest.only`
 MAX_UNDONE_REVISIONS: Final = 50_000
-# The error for a request with neither `revision` nor `only`. Clients recognize the releases that
-# ignore `only` by it, so it must never change.
+# The error for a request with neither `revision` nor `only`
 NO_REVISION: Final = "etcdserver: a revision is missing"
 
 
@@ -134,6 +133,8 @@ class RevertRequest(RareMessage):
     without_lease: bool = field(5, bool)
     # An alternative to `revision`: undo only the changes made by these revisions.
     only: list[int] = field(6, [INT64])
+    # The revision of a preview: fail instead of changing a key that was written after it.
+    unchanged_since: int = field(7, INT64)
 
 
 class RevertResponse(RareMessage):

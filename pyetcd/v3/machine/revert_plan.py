@@ -46,6 +46,8 @@ class RevertPlan(Reversion):
         self.kept: dict[bytes, Reverted] = {}
         # The number of changes that were searched for renames
         self.searched = 0
+        # The newest revision that has written or deleted one of the keys that the plan changes
+        self.last_revision = 0
 
     def steps(self) -> Iterator[None]:
         yield from super().steps()
@@ -60,8 +62,10 @@ class RevertPlan(Reversion):
     def _examine(self, key: bytes) -> None:
         size = self.size
         super()._examine(key)
-        if self.size > size and (now := self._store.keys.get(key)) is not None:
-            self._examined[key] = now
+        if self.size > size and (now := self._store.keys.newest(key)) is not None:
+            self.last_revision = max(self.last_revision, now.mod_revision)
+            if not now.is_deletion:
+                self._examined[key] = now
 
     def _find_renames_of_left_out(self) -> Generator[None, None, Renames]:
         """Find each skipped key's new name by searching the revision that first deleted the key.

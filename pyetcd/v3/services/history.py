@@ -51,6 +51,7 @@ ITEM_BYTES: Final = 150
 MAX_TRANSACTION_BYTES: Final = 4 << 20
 # How many times to try a revert's transaction if other clients keep changing the affected keys
 _ATTEMPTS: Final = 5
+_OUTDATED: Final = FAILED_PRECONDITION, "etcdserver: the keys have changed since the preview"
 
 
 class HistoryService(WaitingService):
@@ -120,7 +121,9 @@ class HistoryService(WaitingService):
                 response = plan.response()
             elif plan.size > MAX_REVERTED:
                 raise _too_many(f"{plan.size} keys would change")
-            elif not self._needs_transaction(plan, command):
+            elif request.unchanged_since and plan.last_revision > request.unchanged_since:
+                raise V3Error(*_OUTDATED)
+            elif not self._needs_transaction(plan, command, bool(request.unchanged_since)):
                 response = await self.apply(request, call, command, max(plan.growth, 0))
             elif (await self.apply(request, call, plan.transaction())).succeeded:
                 response = plan.response()
@@ -148,17 +151,18 @@ class HistoryService(WaitingService):
         await self._read_past(request, call, steps())
         return plan
 
-    def _needs_transaction(self, plan: RevertPlan, command: Revert | Undo) -> bool:
+    def _needs_transaction(self, plan: RevertPlan, command: Revert | Undo, is_exact: bool) -> bool:
         """Return whether to propose the revert as a transaction instead of as `command`.
 
         A transaction is required if the plan leaves a renamed key in place, and this raises V3Error
         if it would be too large. Size permitting, it is also used if a member may not understand
-        `command`, and for an undo that reverses a rename, because a concurrent write to the old
-        name could otherwise lose the value.
+        `command`, if the request `is_exact` and so must not revert a concurrent write, and for an
+        undo that reverses a rename, because a concurrent write to the old name could otherwise
+        lose the value.
         """
         is_understood = version_of(command) <= self.server.cluster.command_version
         if is_understood and not (
-            plan.kept or (plan.reverses_rename and isinstance(command, Undo))
+            is_exact or plan.kept or (plan.reverses_rename and isinstance(command, Undo))
         ):
             return False
         fits = plan.transaction_bytes <= MAX_TRANSACTION_BYTES

@@ -653,6 +653,24 @@ def test_only_the_undo_of_a_rename_can_be_held_up_by_other_writers(monkeypatch, 
     assert len(writes) == 1
 
 
+@pytest.mark.parametrize("is_after_planning", [False, True])
+@pytest.mark.parametrize("change", [PutRequest(b"f/a", b"3"), DeleteRangeRequest(b"f/a")])
+def test_revert_of_a_preview_spares_a_later_change(monkeypatch, change, is_after_planning: bool):
+    client = start(a="1")
+    target = client.store.revision
+    put(client, "a", "2")
+    request = RevertRequest(*FOLDER, target, unchanged_since=client.store.revision)
+    if is_after_planning:
+        after_planning(monkeypatch, client, [[change]])
+    else:
+        ask(client, change)
+    assert "changed since the preview" in ask(client, request)[1]
+    assert contents(client) == ({"a": "3"} if isinstance(change, PutRequest) else {})
+    request.unchanged_since = client.store.revision
+    ask(client, PutRequest(b"elsewhere"))
+    assert (ask(client, request).put, contents(client)) == (1, {"a": "1"})
+
+
 def test_revert_fails_if_its_keys_keep_changing(monkeypatch):
     client = start(a="1", b="1")
     client.member.server.cluster.command_version = 1

@@ -4,6 +4,7 @@ Like the members, it trusts every program on this machine, but no other website.
 """
 
 import json
+import os
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -40,7 +41,8 @@ async def serving(cluster: Cluster) -> AsyncIterator[None]:
     def press(name: str, command: str, request: Request) -> None:
         _ = tasks.spawn(change(name, command, request))
 
-    files = Files(lambda: map(cluster.client_url, NAMES), buttons=COMMANDS)
+    can_edit = os.environ.get("ETCD_UI") != "read"  # The members inherit this setting.
+    files = Files(lambda: map(cluster.client_url, NAMES), can_edit=can_edit, buttons=COMMANDS)
     routes = [
         Route(b"/members", {b"GET": show_members}),
         *(

@@ -198,7 +198,7 @@ def test_page_explains_why_nothing_works_without_quorum(etcd_cluster, page):
         member.kill()
     page.get_by_role("button", name="Save").click()
     page.locator("[aria-busy=true]").wait_for()
-    page.get_by_text("nothing was changed").wait_for()
+    page.get_by_text("it has refused the request").wait_for()
     page.get_by_role("link", name="Users").click()
     page.get_by_text("The cluster has no quorum").wait_for()
     page.get_by_role("link", name="Cluster").click()

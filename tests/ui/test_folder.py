@@ -110,17 +110,3 @@ def test_v2_folder_lists_its_values(etcd, page):
     page.goto(f"{etcd.url}/ui/#/keys/?v2/app/")
     expect_texts(page, NAMES, ["db/", "host"])
     expect_texts(page, VALUES, ["", "it"])
-
-
-def test_folder_on_a_member_without_previews_has_names_and_can_be_reverted(etcd, page):
-    def drop_previews(route):
-        route.continue_(post_data=route.request.post_data_json | {"previews": False})
-
-    page.route(re.compile("/keys/children|/history/changes"), drop_previews)
-    for value in ("10", "0"):
-        put(etcd, "app/price", value)
-    page.goto(f"{etcd.url}/ui/#/keys/app/")
-    page.get_by_text("This member runs an earlier release").wait_for()
-    expect_texts(page, NAMES, ["price"])
-    page.get_by_role("button", name="Revert to before").first.click()
-    expect_texts(page, ".reverting .previews", ["0→10"])

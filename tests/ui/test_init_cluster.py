@@ -94,9 +94,8 @@ def test_certificate_user_is_offered_only_what_it_may_do_and_survives_a_member(i
         page.get_by_role("dialog").get_by_role("button", name="Release").click()
         page.get_by_text("There are no active locks").wait_for()
 
-        # Members of release 1.4 do not tell who the caller is.
-        page.route("**/ui/caller", lambda route: route.fulfill(status=405))
+        # The certificate's user does not take over.
         header.get_by_role("button", name="Log out").click()
-        header.get_by_text("auditor").wait_for()
+        log_in(page, "auditor", "unused")
         page.get_by_text("Others may be active").wait_for()
     page.get_by_text("pyetcdctl ui is not running any more").wait_for()

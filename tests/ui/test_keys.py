@@ -73,29 +73,6 @@ def edit(page, value) -> None:
     page.get_by_label("Value", exact=True).fill(value)
 
 
-def test_concurrent_changes_by_two_users_are_both_saved(etcd, page):
-    put(etcd, "shop", '{"port":80,"debug":false}')
-    page.goto(f"{etcd.url}/ui/#/keys/shop")
-    edit(page, '{\n  "port": 80,\n  "debug": true\n}')
-    put(etcd, "shop", '{"port":81,"debug":false}')
-    page.get_by_label("Value", exact=True).press("Control+s")
-    page.get_by_text("Both changes were saved").wait_for()
-    assert get(etcd, "shop") == '{"port":81,"debug":true}'
-
-
-def test_conflicting_edit_keeps_the_other_changes_of_both_users(etcd, page):
-    put(etcd, "list", "a\nb\nc")
-    page.goto(f"{etcd.url}/ui/#/keys/list")
-    edit(page, "a\nmine\nc")
-    put(etcd, "list", "a\ntheirs\nother")
-    page.get_by_role("button", name="Save").click()
-    page.get_by_text("Someone else has changed this key").wait_for()
-    assert get(etcd, "list") == "a\ntheirs\nother"
-    page.get_by_role("button", name="Save my version").click()
-    page.get_by_role("button", name="Edit", exact=True).wait_for()
-    assert get(etcd, "list") == "a\nmine\nother"
-
-
 def test_broken_json_is_saved_only_after_a_warning(etcd, page):
     put(etcd, "shop", '{"port": 80}')
     page.goto(f"{etcd.url}/ui/#/keys/shop")

@@ -97,7 +97,7 @@ def test_age_of_a_lock_comes_from_a_member_that_knows_it(etcd_cluster, page):
         return {"candidates": [candidate | ({"seconds": "125"} if second.url in url else {})]}
 
     page.goto(f"{first.url}/ui/#/locks")
-    page.get_by_text("for 2 min 5 s").wait_for()
+    page.get_by_text("requested 2 min 5 s ago").wait_for()
     page.route("**/ui/locks", lambda route: route.fulfill(json=answer("")))
     page.get_by_text("time unknown").wait_for()
 

@@ -313,12 +313,18 @@ def test_rename_that_is_retried_on_another_member_can_be_undone(etcd, page):
 
 
 @pytest.mark.parametrize("value", [b"theirs", b"mine"])
-def test_import_skips_a_key_that_was_written_after_the_preview(etcd, page, value):
+def test_import_skips_a_key_that_is_written_while_it_runs(etcd, page, value):
     page.goto(f"{etcd.url}/ui/#/keys/?all")
     choose_file(page, "app.json", json.dumps({"/app/a": "mine", "/app/b": "mine"}))
     button = page.get_by_role("button", name="Write 2 keys")
     button.wait_for()
-    write(etcd, {b"/app/a": value})
+
+    def write_first(route):
+        if '"MOD"' in route.request.post_data and not read(etcd, b"/app/"):
+            write(etcd, {b"/app/a": value})
+        route.continue_()
+
+    page.route("**/v3/kv/txn", write_first)
     button.click()
     page.get_by_text("1 of 2 keys written. 1 key left out").wait_for()
     page.get_by_role("button", name="Undo").click()
@@ -357,8 +363,17 @@ def test_import_replaces_the_exported_folder_and_shows_warnings(etcd, page):
         page.get_by_text(expected).last.wait_for()
         page.get_by_role("button", name="Write 1 key").wait_for()
         assert page.get_by_text("this assumes that /env/b/ replaces /env/a/").count() == is_guess
+    choose_file(page, ".env", "A=1\nA=2\n")
+    page.get_by_text('Warning: line 2: "A" replaces its value').wait_for()
+
+
+def test_hidden_values_leave_the_reason_for_a_rejected_file_readable(etcd, page):
+    page.goto(f"{etcd.url}/ui/#/keys/app/")
+    page.get_by_role("switch", name="Hide values").click()
     choose_file(page, "theme.yaml", "color: #ff0000")
-    page.get_by_text('Warning: line 1: "#ff0000" starts a comment').wait_for()
+    error = page.get_by_role("alert").filter(has_text="Cannot import").inner_text()
+    assert "starts a comment" in error
+    assert "ff0000" not in error
 
 
 def test_import_names_stale_keys_and_prunes_them_all_or_nothing(etcd, page):
@@ -375,9 +390,8 @@ def test_import_names_stale_keys_and_prunes_them_all_or_nothing(etcd, page):
     write(etcd, {b"/app/OLD": b"2"})
     before = read(etcd, b"/app")
     button.click()
-    page.get_by_text("someone changed one of them").wait_for()
+    page.get_by_text("Check the new preview").wait_for()
     assert read(etcd, b"/app") == before
-    page.get_by_role("button", name="Update preview").click()
     button.click()
     page.get_by_role("button", name="Undo").wait_for()
     assert read(etcd, b"/app") == {b"/app/A": b"2", **spared}
@@ -412,3 +426,48 @@ def test_pruning_is_refused_for_a_prefix_of_only_slashes(etcd, page, folder, pre
     page.get_by_label("Then add this prefix").fill("/app")
     page.get_by_role("button", name="Update preview").click()
     page.get_by_role("button", name="Write 1 key, and delete 1 key").wait_for()
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "expected"),
+    [
+        ("app-config.json", {"app/config/db/x": "1"}, ["app/qa/db/x"]),
+        ("renamed.json", {"app/config/db/x": "1"}, ["app/qa/db/x"]),
+        ("any.json", {"app/qa/x": "1"}, ["app/qa/x"]),
+        ("any.json", {"db": {"x": "1"}}, ["app/qa/db/x"]),
+        ("any.json", {"app/qa/x": "1", "db/x": "1"}, ["app/qa/app/qa/x", "app/qa/db/x"]),
+    ],
+)
+def test_import_of_relative_names_stays_in_the_open_folder(etcd, page, name, content, expected):
+    page.goto(f"{etcd.url}/ui/#/keys/app/qa/")
+    choose_file(page, name, json.dumps(content))
+    page.get_by_role("button", name="Write").click()
+    page.get_by_role("button", name="Undo").wait_for()
+    assert [kv.key for kv in etcd.client.get_prefix("").kvs] == expected
+
+
+def test_list_replaces_the_stored_one_in_one_transaction(etcd, page):
+    write(etcd, {b"c/users/0/name": b"ann", b"c/users/0/admin": b"true", b"c/users/1/name": b"bob"})
+    write(etcd, {b"c/users.txt": b"kept", b"c/hosts": b"[]"})
+    page.goto(f"{etcd.url}/ui/#/keys/c/")
+    # These keys fill most of the first transaction.
+    settings = {f"a{number}": "" for number in range(99)}
+    settings |= {"users": [{"name": "bob"}], "hosts": ["x"]}
+    choose_file(page, "any.json", json.dumps(settings))
+    page.get_by_role("button", name="Write 101 keys, replacing 1, and delete 3 keys").click()
+    page.get_by_text("104 keys written or deleted.").wait_for()
+    assert read(etcd, b"c/u") == {b"c/users/0/name": b"bob", b"c/users.txt": b"kept"}
+    assert read(etcd, b"c/h") == {b"c/hosts/0": b"x"}
+    revision = etcd.client.get("c/users/0/name").mod_revision
+    assert len(etcd.client.get_prefix("c/users/", revision=revision - 1).kvs) == 3
+
+
+def test_list_beyond_one_transaction_can_be_created_but_not_replaced(etcd, page):
+    page.goto(f"{etcd.url}/ui/#/keys/c/")
+    choose_file(page, "any.json", json.dumps({"hosts": ["old"] * 150}))
+    page.get_by_role("button", name="Write 150 keys").click()
+    page.get_by_text("150 keys written.").wait_for()
+    revisions = [kv.mod_revision for kv in etcd.client.get_prefix("c/hosts/").kvs]
+    assert min(revisions) < revisions[0] == max(revisions)
+    choose_file(page, "any.json", json.dumps({"hosts": ["new"] * 150}))
+    page.get_by_text("The list c/hosts does not fit one transaction").wait_for()

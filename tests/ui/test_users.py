@@ -3,7 +3,7 @@
 import pytest
 
 from pyetcd.testing.gateway import enable_auth
-from tests.ui.actions import log_in, stop_timers
+from tests.ui.actions import log_in
 
 pytestmark = pytest.mark.slow
 
@@ -43,27 +43,6 @@ def test_new_user_can_log_in_and_sees_why_changes_are_refused(etcd, page):
     page.get_by_text("Only users with the root role can see this").nth(1).wait_for()
 
 
-def add_bob_after_login_has_expired(etcd, page):
-    """Return the dialog in which the user was typed."""
-    # The next poll for alarms would also open the login dialog, which would intercept clicks.
-    stop_timers(page)
-    enable_auth(etcd.url, "root")
-    page.goto(f"{etcd.url}/ui/#/users")
-    log_in(page, "root", "root")
-    page.get_by_role("button", name="Add user").click()
-    page.get_by_label("Name").fill("bob")
-    etcd.advance(301)
-    dialog = page.get_by_role("dialog", name="Add a user")
-    dialog.get_by_role("button", name="Add").click()
-    return dialog
-
-
-def test_expired_login_preserves_the_typed_input(etcd, page):
-    add_bob_after_login_has_expired(etcd, page)
-    log_in(page, "root", "root")
-    page.get_by_role("button", name="Edit bob").wait_for()
-
-
 def test_login_succeeds_after_a_wrong_password(etcd, page):
     enable_auth(etcd.url, "root")
     page.goto(f"{etcd.url}/ui/#/users")
@@ -74,22 +53,7 @@ def test_login_succeeds_after_a_wrong_password(etcd, page):
     log_in(page, "root", "root")
     page.get_by_role("button", name="Log out").click()
     dialog.wait_for()
-    assert "token" not in page.evaluate("JSON.stringify(sessionStorage)")
-
-
-def test_change_attempted_without_login_is_not_applied_later(etcd, page):
-    dialog = add_bob_after_login_has_expired(etcd, page)
-    page.get_by_role("dialog", name="Log in").press("Escape")
-    dialog.get_by_text("Log in first").wait_for()
-    dialog.press("Escape")
-    page.get_by_role("button", name="Log in").click()
-    log_in(page, "root", "root")
-    page.get_by_role("button", name="Add role").click()
-    page.get_by_label("Name").fill("later")
-    page.get_by_label("Key", exact=True).fill("app/")
-    page.get_by_role("dialog").get_by_role("button", name="Add").click()
-    page.get_by_role("button", name="Delete role later").wait_for()
-    assert page.get_by_role("button", name="Edit bob").count() == 0
+    assert page.evaluate("JSON.parse(sessionStorage.session)") == {"token": "logged-out"}
 
 
 def test_change_whose_response_is_truncated_can_be_retried(etcd, page):

@@ -1,5 +1,7 @@
 """The modules through which the web UI writes, called directly so that many inputs are cheap."""
 
+import json
+import random
 import re
 from itertools import product
 
@@ -8,14 +10,13 @@ import pytest
 from pyetcd.client import Delete, Put
 from pyetcd.client.idempotence import is_idempotent
 from pyetcd.v3.methods import METHODS
-from tests.pyetcd.merges import CASES, check_merge
 from tests.pyetcd.other_writes import NEW, OLD, SEQUENCES, write_all
 from tests.ui.keys import encode
 
 pytestmark = pytest.mark.slow
 
 MODULES = {
-    "": "api merge request roles",
+    "": "api json request roles",
     "keys/": "batch bulk editor history rename v2 v3",
     "views/": "users",
 }
@@ -210,7 +211,7 @@ def test_v3_folder_is_deleted_alone_and_its_undo_overwrites_nothing(etcd, script
     assert [*contents(etcd)] == outside
     etcd.client.lease_revoke(expiring)
     etcd.client.put("f/taken", NEW)
-    assert script("return deleted.undo();") == 2
+    assert script("return deleted.undo();") == {"restored": 224, "recreated": 1, "leased": 2}
     assert contents(etcd) == expected | {"f/taken": (NEW, 0)}
 
 
@@ -240,10 +241,27 @@ def test_v2_folder_is_not_deleted_if_a_key_was_written_since_it_was_counted(scri
     assert found == [None, 1]
 
 
-def test_clean_merge_has_the_changes_of_both_sides(script):
-    results = script("return cases.map((texts) => merge.merge(...texts));", cases=CASES)
-    for texts, result in zip(CASES, results, strict=True):
-        check_merge(*texts, result["text"], result["isClean"])
+def test_value_is_formatted_only_if_it_parses_and_then_keeps_its_meaning(script):
+    chance = random.Random(1)
+    parts = [*'[]{}:," 1a\\\t', '"a"', '"b: [c, d]"', "true", "[1, 2]", '{"k" : null}']
+    texts = ["[2001:db8::1]:2379", "[INFO] Server is down", '{"a": 1} b c', '["a b", 1']
+    for opening, closing in ("[]", "{}", "[ "):
+        for _ in range(2000):
+            texts.append(opening + "".join(chance.choices(parts, k=chance.randint(1, 6))) + closing)
+    results = script(
+        """return texts.map((text) => {
+            const { shown, toText } = json.editable(text);
+            return [json.withLineBreaks(text), toText(shown)];
+        });""",
+        texts=texts,
+    )
+    formatted = 0
+    for text, (shown, saved) in zip(texts, results, strict=True):
+        assert saved == text
+        if shown != text:
+            assert json.loads(shown) == json.loads(text)
+            formatted += 1
+    assert 100 < formatted < len(texts) / 2
 
 
 def test_bulk_change_writes_nothing_if_any_batch_is_forbidden(etcd, script):

@@ -9,18 +9,18 @@ export const getSession = () => JSON.parse(sessionStorage.getItem(SESSION));
 export const setSession = (session) => sessionStorage.setItem(SESSION, JSON.stringify(session));
 
 // call("/v3/kv/range", {key: encode("foo")}) returns the parsed response. Throws ApiError. If a login is
-// required, requests with a signal wait for it. All others are user actions and fail if the login dialog is
-// dismissed, so that a change is never applied unexpectedly later. A "written" event announces the ranges of keys
-// that a request may have changed.
+// required, requests with a signal wait for it. All others are user actions, and fail, because somebody else may
+// log in. A "written" event announces the ranges of keys that a request may have changed. The response has
+// `isRepeated` if an earlier attempt on another member may have succeeded.
 export async function call(path, body = {}, { signal } = {}) {
   const response = await send(path, body, signal);
   const written = rangesWritten(path, body);
   if (written.length) dispatchEvent(new CustomEvent("written", { detail: written }));
   try {
-    return await response.json();
+    return { ...(await response.json()), isRepeated: response.isRepeated };
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new ApiError("The response was cut off. Check whether the member has made your change.", { mayBeApplied: true });
+    throw new ApiError("The response was cut off.", { mayBeApplied: response.isChange });
   }
 }
 
@@ -60,7 +60,6 @@ function readMessage(line) {
   return result;
 }
 
-// A request that requires a login is retried after the user logs in.
 async function send(path, body, signal) {
   for (;;) {
     const token = getSession()?.token;
@@ -70,6 +69,7 @@ async function send(path, body, signal) {
       if (!error.isLoginNeeded) throw error;
       // Another request may have triggered a login in the meantime.
       if (token === getSession()?.token) await untilLogin(signal);
+      else if (!signal) throw error;
     }
   }
 }
@@ -88,16 +88,15 @@ async function post(path, body, token, signal) {
   } catch {
     // An intermediate proxy may respond with plain text.
   }
-  throw new ApiError(message, { mayBeApplied: response.status >= 500, status: response.status });
+  throw new ApiError(message, { mayBeApplied: response.isChange && response.status >= 500, status: response.status });
 }
 
 // Asks login.js to prompt for credentials, and resolves once the user has logged in.
 function untilLogin(signal) {
   return new Promise((resolve, reject) => {
-    addEventListener("login", resolve, { once: true, signal });
-    const refuse = () => reject(new ApiError("Log in first."));
-    if (signal) signal.addEventListener("abort", () => reject(signal.reason), { once: true });
-    else addEventListener("login-closed", refuse, { once: true });
+    if (signal) addEventListener("login", resolve, { once: true, signal });
+    else reject(new ApiError("Log in first."));
+    signal?.addEventListener("abort", () => reject(signal.reason), { once: true });
     dispatchEvent(new Event("login-needed"));
   });
 }

@@ -29,6 +29,7 @@ connectSwitch(document.querySelector("#conceal"));
 
 // In read-only mode, hide every control that makes changes.
 document.body.classList.toggle("readonly", !canEdit);
+document.querySelector("#readonly").hidden = canEdit;
 
 let leave = new AbortController();
 
@@ -55,6 +56,12 @@ async function navigate() {
 }
 
 addEventListener("hashchange", navigate);
-// The view may show keys that the new user cannot read.
-addEventListener("user-switched", navigate);
+// A page belongs to one session, so nothing that was loaded may outlive it.
+addEventListener("session-changed", () => {
+  for (const dialog of document.querySelectorAll("dialog")) {
+    dialog.close();
+    dialog.remove();
+  }
+  navigate();
+});
 navigate();

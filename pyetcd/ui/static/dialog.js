@@ -5,6 +5,24 @@ import { ApiError, attempt, errorLine } from "./errors.js";
 
 const DOUBLE_CLICK_MILLISECONDS = 500;
 
+// The second half of a double click would confirm whatever the first half has brought up.
+function ignoreDoubleClick(event) {
+  if (event.detail < 2 || !event.target.closest("button:is(.change, .primary, .danger)")) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+addEventListener("click", ignoreDoubleClick, { capture: true });
+
+// The element outside of dialogs that had the focus last
+let opener;
+addEventListener("focusin", ({ target }) => target.closest?.("dialog") || (opener = target));
+
+// Browsers drop the focus to the top of the page if its element has been disabled or replaced.
+function restoreFocus() {
+  if (document.activeElement !== document.body) return;
+  (opener?.isConnected ? opener : document.querySelector("main"))?.focus({ preventScroll: true });
+}
+
 // Shows a form in a dialog and returns the dialog, which closes on success. `submit` receives the FormData and a
 // function for reporting progress. If it throws an ApiError, the dialog shows the error and keeps the input.
 export function ask({ title, content = [], action, isDangerous = false, submit }) {
@@ -31,7 +49,11 @@ export function ask({ title, content = [], action, isDangerous = false, submit }
 
   const buttons = h("div", { className: "row end" }, cancel, button);
   const form = h("form", { onsubmit }, h("h2", {}, title), ...content, problem, buttons);
-  const dialog = h("dialog", { "aria-label": title, oncancel, onclose: () => dialog.remove() }, form);
+  const onclose = () => {
+    dialog.remove();
+    restoreFocus();
+  };
+  const dialog = h("dialog", { "aria-label": title, oncancel, onclose }, form);
   document.body.append(dialog);
   dialog.showModal();
   return dialog;
@@ -40,8 +62,6 @@ export function ask({ title, content = [], action, isDangerous = false, submit }
 // Asks before deleting a key or a folder. `remove(isForced)` returns false if it has deleted nothing, because someone
 // has written there since the dialog was opened. The user can then insist.
 export function confirmDeletion({ name, about, action = "Delete", remove }) {
-  // A caller may read before it asks, so a double click can get here twice.
-  if (document.querySelector("dialog[open]")) return;
   let isForced = false;
   ask({
     title: `${action} ${name}?`,
@@ -79,9 +99,19 @@ export function checkbox(label, properties) {
   return h("label", { className: "checkbox" }, input, label);
 }
 
-// A button that is only shown if the user may change something: see `.readonly` in parts.css.
-export const changeButton = (label, onclick, properties = {}) =>
-  h("button", { className: "change", onclick, ...properties }, label);
+// A button that is only shown if the user may change something: see `.readonly` in parts.css. If `action`
+// returns a promise, the button is disabled until that settles.
+export function changeButton(label, action, properties = {}) {
+  async function onclick() {
+    const running = action();
+    if (!(running instanceof Promise)) return;
+    button.disabled = true;
+    await running.finally(() => (button.disabled = false));
+    restoreFocus();
+  }
+  const button = h("button", { className: "change", onclick, ...properties }, label);
+  return button;
+}
 
 // A `changeButton` that deletes or revokes something, or opens the dialog that does.
 export const dangerButton = (label, onclick, properties = {}) =>

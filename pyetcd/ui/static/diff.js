@@ -12,7 +12,7 @@ const SHOWN_LINES = 1000;
 
 // Compares two lists of strings, such as lines. Returns [kind, part] pairs, where kind is " " for a part in both
 // lists, "-" for one only in the first, and "+" for one only in the second.
-export function compareParts(a, b) {
+function compareParts(a, b) {
   let start = 0;
   while (start < Math.min(a.length, b.length) && a[start] === b[start]) start++;
   let [endA, endB] = [a.length, b.length];

@@ -4,6 +4,8 @@ import { h } from "./dom.js";
 
 const PERMISSION_DENIED = "etcdserver: permission denied";
 const NO_MAJORITY = "there is no connection available";
+const OUTDATED = "etcdserver: the keys have changed since the preview";
+const MAY_BE_APPLIED = " This may have succeeded anyway, so check before you try again.";
 
 const TEXTS = {
   [PERMISSION_DENIED]:
@@ -45,9 +47,9 @@ const TEXTS = {
   "etcdserver: no leader": "The cluster has no leader. Check that a quorum is running.",
   "etcdserver: request timed out":
     "The request timed out waiting for a quorum. Are the members running?",
-  [NO_MAJORITY]: "The cluster has no quorum, so nothing was changed. Are the members running?",
+  [NO_MAJORITY]: "The cluster has no quorum, so it has refused the request. Are the members running?",
   "context deadline exceeded":
-    "The request timed out waiting for a quorum. Are the members running? The change may still happen.",
+    "The request timed out waiting for a quorum. Are the members running?",
 };
 
 // The errors for a missing token, an expired one, and one that predates a change to the users
@@ -59,7 +61,7 @@ const LOGIN_NEEDED = [
 
 // An error returned by the API, or a connection failure. Its message is meant for the user.
 export class ApiError extends Error {
-  // `mayBeApplied` means that the outcome of the request is unknown. `status` is that of the HTTP response.
+  // `mayBeApplied` means that the outcome of a change is unknown. `status` is that of the HTTP response.
   // `detail` is an element that `attempt` shows after the message.
   constructor(message, { mayBeApplied = false, status, detail = "" } = {}) {
     const known = message.endsWith("no connection to a majority") ? NO_MAJORITY : message;
@@ -68,6 +70,7 @@ export class ApiError extends Error {
     this.status = status;
     this.detail = detail;
     this.isPermissionDenied = message === PERMISSION_DENIED;
+    this.isOutdated = message === OUTDATED;
     this.isLoginNeeded = LOGIN_NEEDED.includes(message);
   }
 }
@@ -84,7 +87,7 @@ export async function attempt(line, action, signal) {
   } catch (error) {
     if (signal?.aborted) return;
     if (!(error instanceof ApiError)) throw error;
-    line.replaceChildren(error.message, error.detail);
+    line.replaceChildren(error.message, error.detail, error.mayBeApplied ? MAY_BE_APPLIED : "");
   }
 }
 

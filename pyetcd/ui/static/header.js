@@ -5,7 +5,7 @@ import { caller, readCaller } from "./caller.js";
 import { h, replace } from "./dom.js";
 import { ignoreApiError } from "./errors.js";
 import { follow } from "./follow.js";
-import { logOut, openLogin } from "./login.js";
+import { isLoginNeeded, logOut, openLogin } from "./login.js";
 import { localServer, memberUrls } from "./settings.js";
 
 const clientUrls = localServer?.clientUrls ?? memberUrls;
@@ -17,7 +17,6 @@ const ABOUT_UNKNOWN = "Your credentials name a user that does not exist. A user 
 const [cluster, session] = ["#cluster", "#session"].map((id) => document.querySelector(id));
 // This signal is never aborted.
 const { signal } = new AbortController();
-let isLoginNeeded = false;
 
 function draw() {
   const { clusterId, name, isRoot, isUnknown } = caller;
@@ -39,16 +38,7 @@ const read = () => (document.hidden ? null : readCaller(signal).catch(ignoreApiE
 const readAgain = follow(h("div"), { read, draw: () => {}, seconds: 5, signal });
 
 addEventListener("caller", draw);
-addEventListener("login-needed", () => {
-  isLoginNeeded = true;
-  draw();
-});
-addEventListener("login", () => {
-  // A login that a request was waiting for must keep the view, with any input in it.
-  if (!isLoginNeeded) dispatchEvent(new Event("user-switched"));
-  isLoginNeeded = false;
-  draw();
-  readAgain();
-});
+addEventListener("session-changed", draw);
+addEventListener("login", readAgain);
 document.addEventListener("visibilitychange", readAgain);
 draw();

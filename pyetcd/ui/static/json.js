@@ -1,12 +1,11 @@
 // Formats single-line JSON, which is otherwise hard to read and to diff.
 
-// The start of an object or array, which may be truncated
-const START = /^\s*(?:\{\s*["}]|\[\s*[-\w"[{\]])/;
-const TOKENS = /"(?:[^"\\]|\\.)*"?|\[\s*\]|\{\s*\}|[[\]{},:]|\s+/g;
+const TOKENS = /"(?:[^"\\]|\\.)*"|\[\s*\]|\{\s*\}|[[\]{},:]|\s+/g;
 // Deeper levels are not indented further.
 const MAX_INDENT = 20;
 
-export const isJson = (text) => START.test(text);
+// Returns whether the whole text is a JSON object or array.
+export const isJson = (text) => /^\s*[{[]/.test(text) && isValidJson(text);
 
 // Pretty-prints JSON that has no line breaks. Only whitespace is changed.
 export function withLineBreaks(text) {
@@ -22,7 +21,7 @@ export function withLineBreaks(text) {
       return token + newLine();
     }
     if (token === "]" || token === "}") {
-      level = Math.max(0, level - 1);
+      level -= 1;
       return newLine() + token;
     }
     return token;

@@ -7,6 +7,8 @@ import { hasButtons, localServer, memberUrls } from "./settings.js";
 const READS = /^\/ui\/|\/(range|list|get|status|watch|timetolive|leases|slow|top|locks|moment|changes|compare)$/;
 // The UI's transactions compare revisions, so repeating one is harmless too.
 const REPEATABLE = /\/txn$/;
+// The parts of a transaction that change something
+const WRITES = /"request_(put|delete_range)"/;
 const READ_MILLISECONDS = 3000;
 // These errors mean that the member has not started processing the request.
 const NOT_BEGUN = /no connection to a majority|no connection available|not supported for learner|cannot reach /;
@@ -24,19 +26,23 @@ export const members = hasButtons || localServer ? memberUrls : [...new Set([loc
 let current = 0;
 
 // Returns the response once its headers have arrived. Throws ApiError, or the abort reason if `signal` aborts. If
-// `path` is an absolute URL, only that member is tried.
+// `path` is an absolute URL, only that member is tried. The response has `isChange` if the request changes something,
+// and `isRepeated` if an earlier attempt at that may have succeeded.
 export async function request(path, options, signal) {
   const isRead = options.method === "GET" || READS.test(path);
   const isRepeatable = isRead || REPEATABLE.test(path);
+  const isChange = REPEATABLE.test(path) ? WRITES.test(options.body) : !isRead && !/"dry_run":true/.test(options.body);
   const isWhole = /^https?:/.test(path);
   // This request cannot be retried, so first find a member that is running.
   if (!isRepeatable && !isWhole) await request("/version", { method: "GET" }, signal);
   // Other requests may change `current` meanwhile.
   const candidates = isWhole ? [""] : [...members.slice(current), ...members.slice(0, current)];
   let refusal;
+  let isRepeated = false;
   for (const member of candidates) {
-    const response = await ask(member + path, options, isRead && !SCANS.test(path), signal);
+    const response = await ask(member + path, options, isRead && !SCANS.test(path), signal, isChange);
     if (response) {
+      Object.assign(response, { isChange, isRepeated });
       const { status } = response;
       const isRefused = [BAD_GATEWAY, 503].includes(status) && NOT_BEGUN.test(await response.clone().text());
       if (!isRefused && !(status === BAD_GATEWAY && isRepeatable)) {
@@ -45,16 +51,18 @@ export async function request(path, options, signal) {
       }
       // A member's own explanation says more than a proxy's.
       if (!refusal || status !== BAD_GATEWAY) refusal = response;
+      if (isRefused) continue;
     } else if (!isRepeatable) {
-      throw new ApiError("The member did not respond in time. Check whether it has made the change.", { mayBeApplied: true });
+      throw new ApiError("The member did not respond in time.", { mayBeApplied: isChange });
     }
+    isRepeated = isChange;
   }
-  if (refusal) return refusal;
-  throw new ApiError("No member responded in time. Check that a quorum is running.", { mayBeApplied: true });
+  if (refusal && !isRepeated) return refusal;
+  throw new ApiError("No member responded in time. Check that a quorum is running.", { mayBeApplied: isChange });
 }
 
 // Returns null if the member does not respond in time.
-async function ask(url, options, isQuick, signal) {
+async function ask(url, options, isQuick, signal, isChange) {
   // The timeout only covers the headers, because the body may be a stream.
   const timeout = new AbortController();
   const timer = setTimeout(() => timeout.abort(), isQuick ? READ_MILLISECONDS : WRITE_MILLISECONDS);
@@ -63,7 +71,7 @@ async function ask(url, options, isQuick, signal) {
     return await fetch(url, { ...options, signal: AbortSignal.any(signals) });
   } catch (error) {
     if (signal?.aborted) throw error;
-    if (localServer && !timeout.signal.aborted) throw new ApiError(STOPPED, { mayBeApplied: true });
+    if (localServer && !timeout.signal.aborted) throw new ApiError(STOPPED, { mayBeApplied: isChange });
     return null;
   } finally {
     clearTimeout(timer);

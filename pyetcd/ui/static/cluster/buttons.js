@@ -33,6 +33,11 @@ export class Buttons {
     return this.#states[name] ?? "running";
   }
 
+  // The names of the members that are not running
+  get stopped() {
+    return Object.keys(this.#states).filter((name) => this.stateOf(name) !== "running");
+  }
+
   // Returns the buttons for a member.
   create({ name }) {
     const buttons = buttonCommands.map((command) => {
@@ -64,10 +69,12 @@ export class Buttons {
   }
 
   #draw() {
+    const focused = document.activeElement;
     for (const { name, command, button } of this.#buttons) {
       const isRunning = this.stateOf(name) === "running";
       button.hidden = isRunning === (command === "start");
     }
+    if (focused.hidden) focused.parentElement.querySelector("button:not([hidden])")?.focus({ preventScroll: true });
   }
 }
 

@@ -27,7 +27,7 @@ export function changesOf(live, member) {
     button("Remove", removeMember, "change membership danger"),
   ];
   if (isLearner) return [button("Promote", promote), ...buttons];
-  const canLead = live.isHeard(member) && live.leader && live.leader !== member;
+  const canLead = live.isHeard(member) && live.leader !== member && live.leader?.state.connected.includes(member.id);
   return canLead ? [button("Make leader", moveLeader), ...buttons] : buttons;
 }
 

@@ -10,6 +10,7 @@ export class Members {
   #buttons;
   // Keyed by member
   #cards = new Map();
+  #standIns = {};
   element = h("section", { className: "members-live" });
 
   // `buttons` is null if the page is served by a real member.
@@ -28,7 +29,15 @@ export class Members {
       this.#cards.set(member, card);
       card.draw(this.#verdict.issues);
     }
-    replace(this.element, ...Array.from(this.#cards.values(), ({ element }) => element));
+    const cards = Array.from(this.#cards.values(), ({ element }) => element);
+    // If all members are down, only the playground can tell their names.
+    const names = cards.length ? [] : (this.#buttons?.stopped ?? []);
+    replace(this.element, ...cards, ...names.map((name) => this.#standIn(name)));
+  }
+
+  #standIn(name) {
+    this.#standIns[name] ??= h("article", { className: "card silent" }, h("h3", {}, name), ...this.#buttons.create({ name }));
+    return this.#standIns[name];
   }
 }
 
@@ -108,7 +117,7 @@ class Card {
     this.#address.textContent = urls.join(", ") || peerUrls.join(", ");
     this.#address.title = `Clients: ${urls.join(", ") || "not started yet"}\nPeers: ${peerUrls.join(", ")}`;
     // Keep the same button elements while nothing changes, because a click on a replaced element is lost.
-    const facts = [urls, peerUrls, isLearner, live.isHeard(member), live.leader?.id, live.members.size];
+    const facts = [urls, peerUrls, isLearner, live.isHeard(member), live.leader?.id, live.leader?.state.connected, live.members.size];
     const shown = JSON.stringify(facts);
     if (shown === this.#shownChanges) return;
     this.#shownChanges = shown;

@@ -5,6 +5,9 @@ import { follow } from "../follow.js";
 import { enclosingFolders, findFolders, readWorkers } from "./reports.js";
 import { drawWorkers } from "./workers.js";
 
+// How long workers may take to report
+const REPORT_MILLISECONDS = 3000;
+
 export class AffectedWorkers {
   #path;
   #signal;
@@ -27,7 +30,8 @@ export class AffectedWorkers {
     const read = (known) => this.#read(known);
     const refresh = follow(this.element, { read, draw: (found) => this.#draw(found), seconds: 1, signal });
     const onWrite = ({ detail: ranges }) => {
-      this.#written.push(...ranges);
+      const until = performance.now() + REPORT_MILLISECONDS;
+      this.#written.push(...ranges.map((range) => (range.range_end ? { ...range, until } : range)));
       // A bulk change has many transactions, and each read after one scans the keys.
       if (ranges.length === 1) refresh();
     };
@@ -39,6 +43,8 @@ export class AffectedWorkers {
     const written = [...this.#written];
     for (const folder of await findFolders(written, this.#signal)) this.#changed.add(folder);
     this.#written.splice(0, written.length);
+    // Deleting a range can delete the reports in it too, so look again once the workers have replaced them.
+    this.#written.push(...written.filter(({ until }) => until > performance.now()));
     const folders = new Set([...enclosingFolders(this.#path).reverse(), ...this.#changed]);
     const read = (folder) => readWorkers(folder, known.find(({ state }) => state.prefix === folder), this.#signal);
     return (await Promise.all([...folders].map(read))).filter(Boolean);

@@ -49,13 +49,14 @@ const fits = (operations, characters) => operations <= MAX_OPERATIONS && charact
 const sizeOf = (changes) => changes.reduce((sum, { key, after }) => sum + 3 * key.length + (after?.value.length ?? 0), 0);
 
 async function* batches(groups) {
-  let [batch, characters] = [[], 0];
+  let [batch, operations, characters] = [[], 0, 0];
   for await (const group of groups) {
-    if (batch.length && !fits((batch.length + 1) * group.length, characters + sizeOf(group))) {
+    if (batch.length && !fits(operations + group.length, characters + sizeOf(group))) {
       yield batch;
-      [batch, characters] = [[], 0];
+      [batch, operations, characters] = [[], 0, 0];
     }
     batch.push(group);
+    operations += group.length;
     characters += sizeOf(group);
   }
   if (batch.length) yield batch;

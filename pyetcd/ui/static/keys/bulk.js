@@ -3,12 +3,13 @@
 import { call } from "../api.js";
 import { changeButton } from "../dialog.js";
 import { h } from "../dom.js";
-import { attempt, errorLine } from "../errors.js";
+import { ApiError, attempt, errorLine } from "../errors.js";
 import { change, validate } from "./batch.js";
 import { drawChange } from "./change.js";
 import { keys, toLabel } from "./names.js";
 
 export const SHOWN = 100;
+const OUTDATED = "Someone has changed these keys since the preview, so nothing was written. Check the new preview.";
 const LEFT_OUT = {
   LEASE_ENDED: "its lease has expired",
   IN_USE: "a running program uses it",
@@ -43,26 +44,45 @@ export class BulkChange {
   //   changes      [{key, about, before, after}], with values in base64; `count` is their number if some are missing
   //   leftOut      the `keys` of a revert's response, if any
   //   action       {label, isDangerous, apply}, unless there is nothing to do
+  //   isGuarded    whether the member refuses the action if the plan is outdated
   async preview(prepare) {
     this.clear();
     const current = this.#previews;
     const draw = async () => {
-      const { summary, changes = [], count = changes.length, leftOut = [], action } = await prepare();
-      if (current !== this.#previews) return;
-      const shown = changes.slice(0, SHOWN);
-      const more = count > shown.length ? ` The first ${shown.length} changes are listed.` : "";
-      const className = `change ${action?.isDangerous ? "danger" : "primary"}`;
-      const buttons = action ? [this.#button(action.label, action.apply, className)] : [];
-      this.#show(h("span", {}, summary, more), buttons, [...drawLeftOut(leftOut), ...shown.map(drawChange)]);
+      const plan = await prepare();
+      if (current === this.#previews) this.#showPlan(plan, prepare);
     };
     await attempt(this.#problem, draw, this.signal);
   }
 
+  #showPlan(plan, prepare) {
+    const { summary, changes = [], count = changes.length, leftOut = [], action } = plan;
+    const shown = changes.slice(0, SHOWN);
+    const more = count > shown.length ? ` The first ${shown.length} changes are listed.` : "";
+    const className = `change ${action?.isDangerous ? "danger" : "primary"}`;
+    const buttons = action ? [this.#button(action.label, () => this.#apply(plan, prepare), className)] : [];
+    this.#show(h("span", {}, summary, more), buttons, [...drawLeftOut(leftOut), ...shown.map(drawChange)]);
+  }
+
+  // Does exactly what the preview has shown, or shows a new preview instead.
+  async #apply(shown, prepare) {
+    const effectOf = ({ changes, action }) => JSON.stringify([changes, action?.label]);
+    let plan = shown.isGuarded ? shown : await prepare();
+    try {
+      if (effectOf(plan) === effectOf(shown)) return await plan.action.apply();
+    } catch (error) {
+      if (!error.isOutdated) throw error;
+      plan = await prepare();
+    }
+    this.#showPlan(plan, prepare);
+    throw new ApiError(OUTDATED);
+  }
+
   // Writes groups of changes (see batch.js), and offers to undo them, even after a failure halfway.
   // `ranges` cover the changed keys, in the order in which to undo them. `links` are shown after a success.
-  // Each group counts as `keysPerGroup` keys in the report.
-  async write(groups, { verb, ranges, links = [], keysPerGroup = 1 }) {
-    const total = groups.length * keysPerGroup;
+  // `countOf` returns as how many keys some groups are reported.
+  async write(groups, { verb, ranges, links = [], countOf = (some) => some.length }) {
+    const total = countOf(groups);
     const revisions = new Set();
     let [done, refused] = [0, 0];
     let doubt = "";
@@ -70,8 +90,8 @@ export class BulkChange {
     try {
       await change(groups, (written, others, revision) => {
         if (written.length) revisions.add(revision);
-        done += written.length * keysPerGroup;
-        refused += others.length * keysPerGroup;
+        done += countOf(written);
+        refused += countOf(others);
         this.#status.textContent = `${keys(done)} ${verb} …`;
       });
     } catch (error) {
@@ -79,7 +99,7 @@ export class BulkChange {
       throw error;
     } finally {
       const count = done === total ? keys(done) : `${done.toLocaleString("en")} of ${keys(total)}`;
-      const which = keysPerGroup > 1 ? "one of them" : "them";
+      const which = total > groups.length && refused > 1 ? "one of them" : "them";
       const left = refused ? ` ${keys(refused)} left out, because someone changed ${which} in the meantime.` : "";
       const undo = ranges.map((range) => ({ ...range, only: [...revisions] }));
       const buttons = done ? [this.#button("Undo", () => this.revert(undo, "Redo")), ...links] : [];
@@ -131,7 +151,8 @@ export class BulkChange {
       } finally {
         for (const control of controls) control.disabled = false;
       }
-      this.#buttons.firstChild?.focus();
+      // After an error, a second Enter must not apply a preview that the user has not read.
+      if (!this.#problem.textContent) this.#buttons.firstChild?.focus();
     };
     return changeButton(label, onclick, { className });
   }

@@ -1,19 +1,21 @@
-// The key editor. If someone else changes the key concurrently, both changes are merged. If they conflict, the
-// user chooses a version.
+// The key editor. If someone else changes the key concurrently, the user chooses a version.
 
-import { decode, encode } from "../api.js";
+import { decode, encode, getSession } from "../api.js";
+import { caller } from "../caller.js";
+import { changeButton } from "../dialog.js";
 import { drawDiff } from "../diff.js";
 import { h } from "../dom.js";
 import { ApiError, attempt, errorLine } from "../errors.js";
 import { editable, isJson, isValidJson } from "../json.js";
-import { merge } from "../merge.js";
 import { readable } from "../readable.js";
 import { fromText, toText } from "./names.js";
 
 const ABOUT_MASK = "Turn off “Hide values” to see what you type.";
 
-// Unsaved drafts {text, entry}, by key. They survive navigating to another key.
+// Unsaved drafts {name, text, entry}, by key. They survive navigating to another key, and a new login by their author.
 const drafts = new Map();
+let author;
+addEventListener("login", () => getSession().user === author || drafts.clear());
 // Have the browser ask for confirmation before the drafts are lost.
 addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
 export const hasDraft = (source, key) => drafts.has(source.idOf(key));
@@ -28,20 +30,24 @@ export function whyNotEditable(value) {
 }
 
 // `entry` is the version that the user has seen. Without `key`, the user enters a new name, prefilled with
-// `folder`. When the editor closes, `onClose` receives the key, its new value if any, and whether that value was
-// merged with someone else's change; or null if nothing was saved.
+// `folder`. When the editor closes, `onClose` receives the key and its new value, if any; or null if nothing was saved.
 export function showEditor(root, { source, key = null, entry = null, folder = "", onClose }) {
   const id = source.idOf(key ?? "");
+  const draft = drafts.get(id);
   const name = h("input", {
     "aria-label": "Key",
     placeholder: "/app/color",
     spellcheck: false,
     hidden: key !== null,
-    value: toText(key ?? folder),
+    value: draft?.name ?? toText(key ?? folder),
     onkeydown: onKey,
+    oninput() {
+      // What the user has seen belongs to another key.
+      seen = null;
+      if (drafts.has(id)) saveDraft();
+    },
   });
   const target = () => key ?? fromText(name.value);
-  const draft = drafts.get(id);
   let seen = draft?.entry ?? entry;
   const original = decode(seen?.value).text;
   const { shown, toText: fromShown } = editable(original);
@@ -52,7 +58,7 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
     spellcheck: false,
     value: draft?.text ?? shown,
     onkeydown: onKey,
-    oninput: () => drafts.set(id, { text: area.value, entry: seen }),
+    oninput: saveDraft,
   });
   const toValue = () => {
     const text = fromShown(area.value);
@@ -60,19 +66,10 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
   };
   // The text that the user has been warned about and may now save, although it is no longer valid JSON
   let confirmed = null;
-  let isMerged = false;
   const problem = errorLine();
-  const onSave = () => {
-    // Without a leader, saving can take several seconds.
-    root.ariaBusy = true;
-    attempt(problem, save).finally(() => (root.ariaBusy = false));
-  };
-  const buttons = h(
-    "div",
-    { className: "row" },
-    h("button", { className: "primary", onclick: onSave }, "Save"),
-    h("button", { onclick: () => close(null) }, "Cancel"),
-  );
+  const saveButton = (label) => changeButton(label, onSave, { className: "primary" });
+  const cancel = h("button", { onclick: () => close(null) }, "Cancel");
+  const buttons = h("div", { className: "row" }, saveButton("Save"), cancel);
   drawEditor();
 
   function drawEditor() {
@@ -82,32 +79,38 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
   }
 
   function onKey(event) {
-    if (event.key === "s" && (event.ctrlKey || event.metaKey)) onSave();
+    if (event.key === "s" && (event.ctrlKey || event.metaKey)) buttons.firstChild.click();
     else if (event.key === "Escape" && area.value === shown) close(null);
     else return;
     event.preventDefault();
   }
 
+  function saveDraft() {
+    author = caller.name;
+    drafts.set(id, { name: name.value, text: area.value, entry: key === null ? null : seen });
+  }
+
+  async function onSave() {
+    // Without a leader, saving can take several seconds.
+    root.ariaBusy = name.readOnly = area.readOnly = cancel.disabled = true;
+    await attempt(problem, save).finally(() => (root.ariaBusy = name.readOnly = area.readOnly = cancel.disabled = false));
+  }
+
   async function save() {
     const text = toValue();
-    if (isJson(original) && isValidJson(original) && !isValidJson(text) && confirmed !== text) {
+    if (key === null && folder && target() === folder) throw new ApiError("Type a name after the folder.");
+    if (isJson(original) && !isValidJson(text) && confirmed !== text) {
       confirmed = text;
       throw new ApiError("This is no longer valid JSON. To save it anyway, save again.");
     }
-    let value;
-    for (;;) {
-      value = encode(toValue());
-      if (await source.write(target(), value, seen?.revision ?? "0")) break;
+    const value = encode(text);
+    while (!(await source.write(target(), value, seen?.revision ?? "0"))) {
       const base = seen;
       seen = await source.read(target());
+      // An attempt whose response was lost may have written it.
       if (seen?.value === value) break;
-      if (!base || !seen || whyNotEditable(seen.value)) return showConflict();
-      const texts = [decode(base.value).text, toValue(), decode(seen.value).text];
-      const { text, isClean } = merge(...texts);
-      area.value = editable(text).shown;
-      drafts.set(id, { text: area.value, entry: seen });
-      if (!isClean) return showConflict();
-      isMerged = true;
+      // Right after the user's own change, the editor has its value, but not yet its revision.
+      if (!base || seen?.value !== base.value) return showConflict();
     }
     close(target(), value);
   }
@@ -123,7 +126,7 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
     const conflict = h(
       "div",
       { className: "conflict" },
-      h("p", { className: "notice", role: "alert" }, text),
+      h("p", { className: "notice", role: "alert", tabIndex: -1 }, text),
       h(
         "div",
         { className: "columns" },
@@ -136,16 +139,17 @@ export function showEditor(root, { source, key = null, entry = null, folder = ""
       h(
         "div",
         { className: "row" },
-        h("button", { className: "primary", onclick: onSave }, "Save my version"),
+        saveButton("Save my version"),
         h("button", { onclick: () => close(target()) }, "Keep the cluster's version"),
         h("button", { onclick: drawEditor }, "Keep editing mine"),
       ),
     );
     root.replaceChildren(conflict, problem);
+    conflict.firstChild.focus({ preventScroll: true });
   }
 
   function close(saved, value) {
     drafts.delete(id);
-    onClose(saved, value, isMerged);
+    onClose(saved, value);
   }
 }

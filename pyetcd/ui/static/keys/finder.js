@@ -83,7 +83,7 @@ export class Finder {
       replace(this.#list, this.tree?.element ?? "");
       return;
     }
-    const onRestore = deleted ? (deletions) => this.#restore(deletions) : null;
+    const onRestore = deleted ? (deletions, isCut) => this.#restore(deletions, isCut) : null;
     const results = createResults({ text, onOpen: this.onOpen, onRestore, signal });
     const read = () => v3.search(fromText(text), { deleted, values, signal });
     const draw = (rows) => {
@@ -138,32 +138,28 @@ export class Finder {
     this.#deleted.setAttribute("aria-pressed", showsDeleted);
   }
 
-  async #restore(deletions) {
+  // With `isCut`, the search has listed only some of the keys that were deleted together.
+  async #restore(deletions, isCut) {
     // New results would replace the progress message.
     this.#leave.abort();
+    const [{ revision }] = deletions;
+    const [text, values] = [fromText(this.#search.value), this.#values.control.checked];
     const restore = async () => {
-      let [left, done, rest] = [0, 0, deletions];
-      while (rest.length) {
-        left += await v3.restore(rest.map(({ key }) => key), rest[0].revision);
-        done += rest.length;
-        this.#message.textContent = `Restored ${keys(done)} …`;
-        rest = rest.length < v3.MAX_FOUND ? [] : await this.#findMore(rest);
+      const total = { restored: 0, recreated: 0, leased: 0 };
+      const tried = new Set();
+      for (let rest = deletions; rest.length; ) {
+        const counts = await v3.restore(rest.map(({ key }) => key), revision);
+        for (const name in total) total[name] += counts[name];
+        for (const { key } of rest) tried.add(key);
+        this.#message.textContent = `Restored ${keys(total.restored)} …`;
+        const rows = isCut ? await v3.search(text, { deleted: true, values, signal: this.signal }) : [];
+        rest = rows.filter((row) => row.revision === revision && !row.lease && !tried.has(row.key));
       }
-      this.#note = ` ${keys(done - left)} restored.${v3.aboutLeft(left)}`;
-      if (deletions.length === 1) this.onOpen(deletions[0].key);
+      this.#note = ` ${keys(total.restored)} restored.${v3.aboutLeft(total)}`;
+      if (tried.size === 1) this.onOpen(deletions[0].key);
     };
     await attempt(this.#restoreProblem, restore, this.signal);
     this.update();
-  }
-
-  // Returns more keys from the same deletion, because a search returns only a limited number.
-  async #findMore(restored) {
-    const options = { deleted: true, values: this.#values.control.checked, signal: this.signal };
-    const rows = await v3.search(fromText(this.#search.value), options);
-    const [{ key, revision }] = restored;
-    const further = rows.filter((row) => row.revision === revision && !row.lease);
-    // Stop if a key could not be restored, or it would be found forever.
-    return further.some((row) => row.key === key) ? [] : further;
   }
 }
 

@@ -125,9 +125,9 @@ export class History {
     const { revision } = this;
     const { value, lease } = await this.#read(version);
     const write = async (ownLease) => {
-      // If the key has changed in the meantime, nothing is written and the UI shows that change.
-      await this.source.write(this.key, value, revision, ownLease);
-      this.onChange();
+      const isWritten = await this.source.write(this.key, value, revision, ownLease);
+      // An attempt whose response was lost may have written it.
+      this.#finish(isWritten || (await this.source.read(this.key))?.value === value);
     };
     if (revision !== "0" || !lease) return write(lease);
     if (await this.source.isLiving(lease)) {
@@ -145,8 +145,12 @@ export class History {
 
   async #undo({ revision, isCreation }) {
     if (!isCreation) return this.#restore(this.versions[1]);
-    await this.source.remove(this.key, revision);
+    this.#finish(await this.source.remove(this.key, revision));
+  }
+
+  #finish(isDone) {
     this.onChange();
+    if (!isDone) throw new ApiError("Someone has changed this key in the meantime, so it was left alone.");
   }
 
   #read({ revision }) {

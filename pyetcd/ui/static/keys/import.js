@@ -8,7 +8,8 @@ import { ApiError } from "../errors.js";
 import { prefixRange } from "../ranges.js";
 import { isAtomic, readAll, toEntry } from "./batch.js";
 import { SHOWN, describeChange, openBulkChange } from "./bulk.js";
-import { fromText, keys, toFileName, toLabel, toText } from "./names.js";
+import { findStaleItems, groupByList } from "./lists.js";
+import { asFolder, fromText, keys, toFileName, toLabel, toText } from "./names.js";
 
 // The member's limit; see pyetcd/v3/services/key_file.py.
 const MAX_FILE_BYTES = 1536 * 1024;
@@ -55,40 +56,46 @@ function showImport(file, { place, folder, onChange }) {
   bulk.preview(async () => {
     const parsed = await read();
     const names = parsed.entries.map(({ key }) => key);
-    if (names.some((name) => name.startsWith(folder))) return planFor(parsed);
+    if (names.every((name) => name.startsWith(folder))) return planFor(parsed);
     const { exported, isGuess } = exportedFolder(commonPrefix(names), file.name, folder);
     strip.value = toText(exported);
     prefix.value = toText(folder);
-    const { entries, warnings } = await read();
-    if (isGuess) warnings.push(`this assumes that ${toLabel(folder)} replaces ${toLabel(exported)} in each name`);
-    return planFor({ entries, warnings });
+    const moved = await read();
+    if (isGuess) moved.warnings.push(`this assumes that ${toLabel(folder)} replaces ${toLabel(exported)} in each name`);
+    return planFor(moved);
   });
 }
 
 // Returns the part of the keys' `common` prefix that the open `folder` should replace. An export is named after
 // its folder. For a file with any other name, the best guess is the folder at the same depth as the open one.
 function exportedFolder(common, fileName, folder) {
-  // Relative names are kept whole.
-  if (!common.startsWith("/")) return { exported: "", isGuess: false };
   const parents = [...common.matchAll(/\//g)].map(({ index }) => common.slice(0, index + 1));
   // Browsers add a number to the name of a repeated download.
   const stem = fileName.replace(/( ?\(\d+\))?\.\w+$/, "");
   const named = parents.find((parent) => (toFileName(parent) || "keys") === stem);
   if (named) return { exported: named, isGuess: false };
-  const depth = folder.split("/").filter(Boolean).length;
-  return { exported: parents[depth] ?? parents.at(-1), isGuess: parents.length > 1 };
+  // Relative names are kept whole. Full ones begin with a slash, or with the same top folder as the open one.
+  const isAbsolute = common.startsWith("/");
+  if (!isAbsolute && !folder.startsWith(parents[0] ?? "\0")) return { exported: "", isGuess: false };
+  const depth = folder.split("/").filter(Boolean).length - (isAbsolute ? 0 : 1);
+  const exported = parents[depth] ?? parents.at(-1);
+  return { exported, isGuess: exported !== "/" };
 }
 
-// Returns the `entries` {key, value, lease} of a file, and `warnings` about it. Warnings and errors can quote values.
+// Returns the `entries` {key, value, lease} of a file, the keys of its `lists`, and `warnings`, which can quote values.
 async function parse(file, strip, prefix) {
   if (file.size > MAX_FILE_BYTES) throw new ApiError(TOO_LARGE);
   const request = { name: file.name, content: await toBase64(file), strip_prefix: btoa(strip), prefix: btoa(prefix) };
   try {
-    const { kvs, warnings = [] } = await call("/ui/keys/parse", request);
-    return { entries: kvs.map(toEntry), warnings: warnings.map((warning) => concealable("span", warning)) };
+    const { kvs, lists = [], warnings = [] } = await call("/ui/keys/parse", request);
+    const concealed = warnings.map((warning) => concealable("span", warning));
+    return { entries: kvs.map(toEntry), lists: lists.map(atob), warnings: concealed };
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
-    throw new ApiError(`Cannot import ${file.name}: `, { detail: concealable("span", error.message) });
+    // Whatever a message cites from the file is in quotes.
+    const [, start, cited = "", end = ""] = /^([^"']*)(.*["'])?(.*)$/s.exec(error.message);
+    const detail = h("span", {}, start, cited && concealable("span", cited), end);
+    throw new ApiError(`Cannot import ${file.name}: `, { detail });
   }
 }
 
@@ -100,9 +107,6 @@ function toBase64(file) {
     reader.readAsDataURL(file);
   });
 }
-
-// Completes a prefix as the member does; see pyetcd/base/parsers/folder.py.
-const asFolder = (prefix) => (/(^|[/:._|#=,; -])$/.test(prefix) ? prefix : `${prefix}/`);
 
 // Returns the stored keys with a prefix that have no lease and are not among `entries`. Stops after more than SHOWN.
 async function findStale(prefix, entries) {
@@ -130,15 +134,13 @@ async function describeStale(prefix, entries) {
   }
 }
 
-async function planDeletions(prefix, entries) {
-  const stale = await findStale(prefix, entries);
-  if (stale.length > SHOWN) throw new ApiError(NOT_ATOMIC);
-  const found = (await readAll(stale)).filter((entry) => entry && !entry.lease);
+async function planDeletions(stale) {
+  const found = (await readAll([...new Set(stale)])).filter((entry) => entry && !entry.lease);
   return found.map((before) => ({ key: before.key, before, after: null }));
 }
 
 // `scope` is the prefix that the file describes. With `prunes`, its other keys are deleted in the same transaction.
-async function plan({ entries, warnings }, { folder, scope, prunes }, bulk) {
+async function plan({ entries, lists, warnings }, { folder, scope, prunes }, bulk) {
   // Skip leased keys. Without its lease, a lock's key would block the lock forever.
   const wanted = entries.filter(({ lease }) => !lease);
   const isRoot = /^\/+$/.test(scope);
@@ -150,27 +152,31 @@ async function plan({ entries, warnings }, { folder, scope, prunes }, bulk) {
   const puts = wanted
     .map(({ key, value }, at) => ({ key, before: current[at], after: { value, lease: current[at]?.lease } }))
     .filter(({ before, after }) => before?.value !== after.value);
-  const deletions = prunes ? await planDeletions(scope, entries) : [];
+  const pruned = prunes ? await findStale(scope, entries) : [];
+  if (pruned.length > SHOWN) throw new ApiError(NOT_ATOMIC);
+  const deletions = await planDeletions([...pruned, ...(await findStaleItems(lists, entries))]);
   const changes = [...deletions, ...puts];
-  const singly = changes.map((change) => [change]);
-  if (prunes && !isAtomic(singly)) throw new ApiError(NOT_ATOMIC);
+  if (prunes && !isAtomic(changes.map((change) => [change]))) throw new ApiError(NOT_ATOMIC);
+  const stored = [...current.filter(Boolean), ...deletions].map(({ key }) => key);
+  const groups = prunes ? [changes] : groupByList(changes, lists, stored);
   const replaced = puts.filter(({ before }) => before).length;
   const outside = changes.filter(({ key }) => !key.startsWith(folder)).length;
   const leased = entries.length - wanted.length;
   const summary = [
     `${keys(puts.length - replaced)} new, ${keys(replaced)} changed, ${keys(wanted.length - puts.length)} unchanged.`,
     prunes && `${keys(deletions.length)} to delete from ${toLabel(scope)}.`,
+    !prunes && deletions.length && `${keys(deletions.length)} to delete from lists that the file replaces.`,
     leased && `${keys(leased)} with a lease left out.`,
     outside && `Warning: this writes ${keys(outside)} outside ${toLabel(folder)}.`,
     ...warnings.map((warning) => h("span", {}, "Warning: ", warning, ".")),
-    hasScope && !prunes && (await describeStale(scope, entries)),
+    hasScope && !prunes && (await describeStale(scope, [...entries, ...deletions])),
   ];
   const apply = () => {
     // Keep the range as narrow as possible, because an undo needs permission for all of it.
     const common = commonPrefix(changes.map(({ key }) => key));
     const ranges = [changes.length === 1 ? { key: btoa(common) } : prefixRange(common)];
-    if (prunes) return bulk.write([changes], { verb: "written or deleted", ranges, keysPerGroup: changes.length });
-    return bulk.write(singly, { verb: "written", ranges });
+    const verb = deletions.length ? "written or deleted" : "written";
+    return bulk.write(groups, { verb, ranges, countOf: (some) => some.flat().length });
   };
   const writing = `Write ${keys(puts.length)}${replaced ? `, replacing ${replaced.toLocaleString("en")}` : ""}`;
   const deleting = `${puts.length ? `${writing}, and delete` : "Delete"} ${keys(deletions.length)}`;

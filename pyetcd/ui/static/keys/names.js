@@ -7,6 +7,9 @@ import { decode, encode } from "../api.js";
 export const toText = (key) => decode(btoa(key)).text;
 export const fromText = (text) => atob(encode(text));
 
+// Returns text in a form in which case makes no difference, not even for "ß" or a final sigma.
+export const foldCase = (text) => text.toLowerCase().toUpperCase();
+
 // Spaces that HTML would collapse, or that are invisible next to a slash or at either end
 const HIDDEN_SPACES = /(?<=^|\/) +| {2,}| (?=\/|$)/g;
 // Control and format characters and unusual spaces, except the joiners that scripts and emoji need
@@ -49,7 +52,8 @@ export const toPath = (key) => key.replace(/[^\w.~/-]/g, escape);
 export const fromPath = (path) =>
   path.replace(/%([0-9a-f]{2})/gi, (_, digits) => String.fromCharCode(parseInt(digits, 16)));
 
-// Returns a prefix with a final slash, unless it is empty or ends in another separator.
+// Returns a prefix with a final slash, unless it is empty or ends in another separator. Members do the same; see
+// pyetcd/base/parsers/folder.py.
 export const asFolder = (prefix) => (/(^|[/:._|#=,; -])$/.test(prefix) ? prefix : `${prefix}/`);
 
 // Returns a name for a download that is neither a path, a hidden file, a flag nor shell code; it can be empty.

@@ -136,12 +136,11 @@ export function showFolder(root, { source, folder, showsSizes = !folder, workers
     measuring.abort();
     announce();
     const restore = async () => {
-      button.disabled = true;
       const showDone = (done) => {
         facts.textContent = `Restored ${done.toLocaleString("en")} of ${keys(count)} …`;
       };
       showDone(0);
-      const left = await undo(showDone).finally(() => (button.disabled = false));
+      const left = await undo(showDone);
       announce();
       measure(aboutLeft(left));
     };

@@ -21,13 +21,12 @@ export function showKey(root, { source, key, workers, signal, onChange, onRename
   let state = { entry: null, versions: null };
   let isEditing = false;
   const facts = h("p", { className: "muted small facts" });
-  const note = h("p", { className: "notice", role: "status" });
   const buttons = h("div", { className: "row" });
   const content = h("div", { className: "content" });
   const bulk = h("div", { className: "content" });
   const history = new History({ source, key, signal, onChange: afterChange });
   const header = h("header", {}, drawTitle(toText(key)), buttons);
-  root.replaceChildren(header, facts, workers?.element ?? "", note, bulk, content);
+  root.replaceChildren(header, facts, workers?.element ?? "", bulk, content);
 
   async function read() {
     const entry = await source.read(key, state.entry, signal);
@@ -70,14 +69,12 @@ export function showKey(root, { source, key, workers, signal, onChange, onRename
 
   function edit() {
     isEditing = true;
-    note.textContent = "";
     buttons.replaceChildren();
     showEditor(content, { source, key, entry: state.entry, onClose: afterEdit });
   }
 
-  function afterEdit(_, value, isMerged) {
+  function afterEdit(_, value) {
     isEditing = false;
-    if (isMerged) note.textContent = "Someone else changed this key while you were editing it. Both changes were saved.";
     // Show the saved value right away, before the next poll returns it with its revision.
     if (value !== undefined) state = { ...state, entry: { ...state.entry, value } };
     drawContent();

@@ -6,7 +6,7 @@ import { prefixRange } from "../ranges.js";
 import { moment } from "../time.js";
 import { BulkChange, SHOWN } from "./bulk.js";
 import { keys } from "./names.js";
-import { originOf } from "./v3.js";
+import { currentRevision, originOf } from "./v3.js";
 
 // Returns an element that lets the user choose a time. `onChange` is called after each change by the user.
 export function drawPast({ folder, signal, onChange }) {
@@ -42,17 +42,20 @@ export function drawPast({ folder, signal, onChange }) {
 export async function planRevert({ folder, revision, bulk, signal }) {
   const ask = (method, request) => call(`/v3/history/${method}`, request, { signal });
   const range = prefixRange(folder);
+  const seen = await currentRevision(folder, signal);
   const { count = 0, differences = [] } = await ask("compare", { ...range, from_revision: revision, limit: SHOWN });
   if (!count) return { summary: `Nothing has changed since revision ${revision}.` };
   const request = { ...range, revision };
   const { put = 0, deleted = 0, keys: outcomes } = await ask("revert", { ...request, dry_run: true });
+  const guarded = { ...request, unchanged_since: seen };
   const label = labelOf(Number(put), Number(deleted));
   return {
     summary: `${keys(Number(count))} changed since revision ${revision}. A revert replaces the current values with the earlier ones.`,
     changes: differences.map(describeDifference),
     count: Number(count),
     leftOut: outcomes,
-    action: put || deleted ? { label, isDangerous: true, apply: () => bulk.revert([request]) } : null,
+    action: put || deleted ? { label, isDangerous: true, apply: () => bulk.revert([guarded]) } : null,
+    isGuarded: true,
   };
 }
 

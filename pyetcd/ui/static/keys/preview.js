@@ -6,6 +6,7 @@
 import { decodeBytes } from "../api.js";
 import { concealable } from "../conceal.js";
 import { h } from "../dom.js";
+import { isJson } from "../json.js";
 import { CONTROL } from "../protobuf.js";
 import { bytes, reveal } from "./names.js";
 
@@ -17,7 +18,7 @@ const MAX_COMMON = 20;
 // Otherwise, this many of the common characters remain.
 const CONTEXT = 12;
 // The line breaks of formatted JSON, which mean nothing
-const JSON_BREAKS = /(?<=[{[,])\r?\n\s*|\r?\n\s*(?=[}\]])/g;
+const JSON_BREAKS = /\r?\n\s*/g;
 
 // Returns the preview of a value in a Uint8Array.
 export function previewOf(value, offset = 0, size = value.length) {
@@ -73,7 +74,8 @@ function read({ part = "", offset = 0, size = 0 }) {
   } catch {
     return about;
   }
-  return CONTROL.test(text) ? about : { ...about, characters: [...text.replace(JSON_BREAKS, " ").replace(/\n +/g, "\n")] };
+  if (CONTROL.test(text)) return about;
+  return { ...about, characters: [...(isJson(text) ? text.trim().replace(JSON_BREAKS, " ") : text)] };
 }
 
 function draw({ characters, size, lacksStart, lacksEnd }, skipped = 0) {

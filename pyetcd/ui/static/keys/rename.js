@@ -35,7 +35,7 @@ export function renameButton({ key, isFolder, place, onChange, onOpen }) {
       event.preventDefault();
       const name = fromText(form.elements.newName.value);
       // As with files, a key that is moved into a folder keeps its name.
-      const target = isFolder ? asFolder(name) : name + (name.endsWith("/") ? key.split("/").at(-1) : "");
+      const target = isFolder ? asFolder(name.replace(/ +$/, "")) : name + (name.endsWith("/") ? key.split("/").at(-1) : "");
       const isMove = event.submitter.value === "rename";
       bulk.preview(() => plan({ key, target, isFolder, isMove, bulk, onOpen }));
     };

@@ -7,7 +7,7 @@ import { changeButton } from "../dialog.js";
 import { h } from "../dom.js";
 import { ignoreApiError } from "../errors.js";
 import { List } from "./list.js";
-import { toLabel, toText } from "./names.js";
+import { foldCase, toLabel, toText } from "./names.js";
 import { MAX_FOUND, readAt } from "./v3.js";
 
 // Characters of a value that are shown before and after a match
@@ -18,12 +18,12 @@ const EXCERPT_MILLISECONDS = 150;
 const DELETED_ROW_PIXELS = 46;
 
 // Returns {element, show(rows)}, where `rows` are {key, revision, lease, origin}. For deleted keys, the buttons
-// call `onRestore(rows)`; otherwise it is null. Keys whose lease is gone have no button here, because the key's own
+// call `onRestore(rows, isCut)`; otherwise it is null. Keys whose lease is gone have no button here, because their own
 // view asks for confirmation first.
 export function createResults({ text, onOpen, onRestore, signal }) {
   let lines = [];
-  const parts = text.toLowerCase().split(/[\s*]+/).filter(Boolean);
-  const partsInValue = (key) => parts.filter((part) => !toText(key).toLowerCase().includes(part));
+  const parts = text.split(/[\s*]+/).filter(Boolean);
+  const partsInValue = (key) => parts.filter((part) => !foldCase(toText(key)).includes(foldCase(part)));
   // A line keeps its element for as long as it shows the same.
   const idOf = (line) => (onRestore || partsInValue(line.key).length ? JSON.stringify(line) : line.key);
   const model = {
@@ -44,10 +44,10 @@ export function createResults({ text, onOpen, onRestore, signal }) {
     if (!onRestore) setTimeout(load, EXCERPT_MILLISECONDS);
     return [element];
   };
-  const create = ({ key, revision, lease, group, origin }) => {
-    const more = group?.length === MAX_FOUND ? " or more" : "";
+  const create = ({ key, revision, lease, group, isCut, origin }) => {
+    const more = isCut ? " or more" : "";
     const name = group ? [`${group.length}${more} keys deleted together`] : marked(toLabel(key), parts);
-    const restore = () => onRestore(group ?? [{ key, revision }]);
+    const restore = () => onRestore(group ?? [{ key, revision }], isCut);
     const button = changeButton(group ? "Restore all" : "Restore", restore);
     button.hidden = !(group ?? [{ key }]).every((row) => caller.mayWrite(row.key));
     const className = ["line", group && "section", onRestore && "deletion"].filter(Boolean).join(" ");
@@ -87,9 +87,11 @@ async function showExcerpt(element, key, parts, signal) {
 // Adds a line above deleted keys that have the same revision.
 function withGroups(rows) {
   const groups = Map.groupBy(rows, ({ revision, lease }) => (lease ? `${revision} ended` : revision));
+  // The limit of a search cuts off the oldest deletion.
+  const isCut = (group) => rows.length === MAX_FOUND && group.at(-1) === rows.at(-1);
   return [...groups.values()].flatMap((group) =>
     group.length > 1 && !group[0].lease
-      ? [{ group, origin: group[0].origin }, ...group.map((result) => ({ ...result, origin: "" }))]
+      ? [{ group, isCut: isCut(group), origin: group[0].origin }, ...group.map((result) => ({ ...result, origin: "" }))]
       : group,
   );
 }

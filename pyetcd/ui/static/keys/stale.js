@@ -1,4 +1,4 @@
-// The Keys view reads from one member without a quorum, so that it also works during an outage. This banner
+// Several views read from one member without a quorum, so that they also work during an outage. This banner
 // warns that such reads may be stale.
 
 import { h, replace } from "../dom.js";

@@ -63,10 +63,12 @@ export async function removeFolder(folder, revision = Infinity) {
   if (lastIndexOf(nodes) > revision) return null;
   await send("DELETE", folder, { recursive: true });
   const undo = async () => {
+    let restored = 0;
     for (const { key, value, ttl } of nodes) {
       const form = { value, ...(ttl ? { ttl } : {}) };
-      await send("PUT", toBytes(key), { prevExist: false }, undefined, form);
+      if (await send("PUT", toBytes(key), { prevExist: false }, undefined, form)) restored += 1;
     }
+    return { restored, recreated: nodes.length - restored, leased: 0 };
   };
   return { count: nodes.length, undo };
 }
@@ -114,7 +116,7 @@ async function send(method, key, query, signal, form) {
   const answer = await response.json().catch(() => ({ message: `status ${response.status}` }));
   if (response.ok) return answer.node;
   if ([KEY_NOT_FOUND, COMPARE_FAILED, KEY_EXISTS].includes(answer.errorCode)) return null;
-  throw new ApiError(answer.cause || answer.message);
+  throw new ApiError(answer.cause || answer.message, { mayBeApplied: response.isChange && response.status >= 500 });
 }
 
 const toBytes = (text) => atob(encode(text));

@@ -1,17 +1,19 @@
 // The keys of the v3 API.
 
 import { call } from "../api.js";
+import { ApiError } from "../errors.js";
 import { prefixRange } from "../ranges.js";
 import { moment } from "../time.js";
 import { change, readAll, toEntry } from "./batch.js";
 import { isLockKey, timeLeft } from "./leases.js";
-import { endOfPrefix } from "./names.js";
+import { endOfPrefix, keys as toCount } from "./names.js";
 
 export const name = "v3";
 // The most keys that `search` returns
 export const MAX_FOUND = 1000;
 // The number of keys per response when a whole folder is read
 const READ_TOGETHER = 200;
+const LOST = "The response to the deletion was lost.";
 export const idOf = (key) => `v3 ${key}`;
 
 // Returns the first children of a folder between two keys, and where the following ones start.
@@ -83,15 +85,16 @@ export async function readFolder(folder, signal) {
 }
 
 // Deletes a folder. Returns the number of deleted keys and an `undo` function, which reports its progress to
-// `onProgress` and returns how many keys it skipped; see `putBack`.
+// `onProgress` and returns the same as `putBack`.
 // With a `revision` from `countFolder`, it instead returns null if a key has been written since then.
 export async function removeFolder(folder, revision) {
   const range = prefixRange(folder);
   const isOlder = () => ({ ...range, target: "MOD", result: "LESS", mod_revision: String(BigInt(revision) + 1n) });
   const request = { compare: revision === undefined ? [] : [isOlder()], success: [{ request_delete_range: range }] };
-  const { succeeded, responses, header } = await call("/v3/kv/txn", request);
+  const { succeeded, responses, header, isRepeated } = await call("/v3/kv/txn", request);
+  const { deleted = "0" } = responses?.[0].response_delete_range ?? {};
+  if (isRepeated && deleted === "0") throw new ApiError(LOST, { mayBeApplied: true });
   if (!succeeded) return null;
-  const { deleted = "0" } = responses[0].response_delete_range;
   const undo = (onProgress) => {
     return putBack(entries(folder, { revision: before(header.revision) }), onProgress);
   };
@@ -202,36 +205,44 @@ export const removeAnyway = (key) => call("/v3/kv/deleterange", { key: btoa(key)
 async function changeOne(key, revision, operation) {
   const compare = { key: btoa(key), target: "MOD", result: "EQUAL", mod_revision: revision };
   const answer = await call("/v3/kv/txn", { compare: [compare], success: [operation] });
+  // The caller of a write can recognize its own value, but a deletion leaves nothing to recognize.
+  const isUnknown = answer.isRepeated && !answer.succeeded && operation.request_delete_range;
+  if (isUnknown) throw new ApiError(LOST, { mayBeApplied: true });
   return answer.succeeded ?? false;
 }
 
-// Restores the last value and lease of keys deleted at a revision, unless they exist again. Returns how many were
-// skipped; see `putBack`.
+// Restores the last value and lease of keys deleted at a revision, unless they exist again. Returns the same as
+// `putBack`.
 export async function restore(keys, revision) {
   return putBack((await readAll(keys, before(revision))).filter(Boolean));
 }
 
-// Recreates the entries that are missing, and returns how many it skipped because their lease is gone, or
-// because they would block a lock that their program has already given up.
+// Writes the entries that are missing. Returns the numbers of those that were `restored`, those that someone has
+// `recreated`, and the `leased` ones, whose lease is gone or which would block a lock that was given up.
 async function putBack(entries, onProgress = () => {}) {
   const living = new Map();
-  let [done, left] = [0, 0];
+  const counts = { restored: 0, recreated: 0, leased: 0 };
   async function* changes() {
     for await (const { key, value, lease } of entries) {
       if (lease && !living.has(lease)) living.set(lease, await isLiving(lease));
-      if (lease && (!living.get(lease) || isLockKey({ key, lease }))) left += 1;
+      if (lease && (!living.get(lease) || isLockKey({ key, lease }))) counts.leased += 1;
       else yield [{ key, before: null, after: { value, lease } }];
     }
   }
-  await change(changes(), (written, refused) => onProgress((done += written.length + refused.length)));
-  return left;
+  await change(changes(), (written, refused) => {
+    counts.recreated += refused.length;
+    onProgress((counts.restored += written.length));
+  });
+  return counts;
 }
 
 export const isLiving = async (lease) => (await timeLeft(lease)) >= 0;
 
-// Returns a sentence about the keys that were left out, or "".
-export function aboutLeft(count) {
-  if (!count) return "";
-  const keys = count === 1 ? "1 key was" : `${count.toLocaleString("en")} keys were`;
-  return ` ${keys} not restored, because the lease no longer exists or belongs to a lock.`;
+// Returns sentences about the keys that `putBack` has left out, or "".
+export function aboutLeft({ recreated, leased }) {
+  const about = (count, why) => (count ? ` ${toCount(count)} ${count === 1 ? "was" : "were"} not restored, ${why}.` : "");
+  return (
+    about(leased, "because the lease no longer exists or belongs to a lock") +
+    about(recreated, "because the name is in use again")
+  );
 }

@@ -39,12 +39,13 @@ export function drawValue(base64) {
 }
 
 function drawText(text, isHex) {
-  const start = text.slice(0, SHOWN_CHARACTERS);
+  const formatted = withLineBreaks(text);
+  const start = formatted.slice(0, SHOWN_CHARACTERS);
   const value = isHex
     ? h("pre", { className: "value hex", tabIndex: 0 }, start)
-    : h("pre", { className: "value" }, ...highlight(withLineBreaks(start)));
+    : h("pre", { className: "value" }, ...highlight(start));
   if (text === "") value.append(h("span", { className: "muted" }, "(empty)"));
-  if (text.length <= SHOWN_CHARACTERS) return value;
+  if (formatted.length <= SHOWN_CHARACTERS) return value;
   const label = `Show all ${text.length.toLocaleString("en")} characters`;
   const button = h("button", { onclick: () => value.replaceChildren(text) }, label);
   value.append("…\n", button);

@@ -4,6 +4,7 @@ import { call } from "../api.js";
 import { caller, readCaller } from "../caller.js";
 import { ask, dangerButton } from "../dialog.js";
 import { h, replace } from "../dom.js";
+import { ApiError } from "../errors.js";
 import { toLabel, toPath } from "../keys/names.js";
 import { follow } from "../follow.js";
 import { duration } from "../time.js";
@@ -87,7 +88,7 @@ class Item {
       h("code", { className: "muted" }, name),
       this.#keys,
       h("div", { className: "time" }, this.#time, this.#bar),
-      h("div", { className: "actions" }, dangerButton("Revoke", () => revoke(id, onRevoked), label)),
+      h("div", { className: "actions" }, dangerButton("Revoke", () => revoke(id, this.#drawnKeys, onRevoked), label)),
     );
   }
 
@@ -101,14 +102,15 @@ class Item {
     this.tick();
   }
 
-  #drawKeys(keys) {
+  #drawKeys(keys, limit = SHOWN_KEYS) {
     this.#drawnKeys = keys;
-    const links = keys.slice(0, SHOWN_KEYS).map((key) => {
+    const links = keys.slice(0, limit).map((key) => {
       const name = atob(key);
       return h("a", { href: `#/keys/${toPath(name)}` }, h("code", {}, toLabel(name)));
     });
     const others = keys.length - links.length;
-    if (others) links.push(`and ${others.toLocaleString("en")} more`);
+    const onclick = () => this.#drawKeys(keys, limit + STEP);
+    if (others) links.push(h("button", { className: "link", onclick }, `and ${others.toLocaleString("en")} more`));
     this.#keys.replaceChildren(...(links.length ? links : ["no keys"]));
   }
 
@@ -119,13 +121,22 @@ class Item {
   }
 }
 
-function revoke(id, onRevoked) {
+function revoke(id, keys, onRevoked) {
+  const shown = new Set(keys);
+  const names = keys.slice(0, SHOWN_KEYS).map((key) => toLabel(atob(key)));
+  if (keys.length > SHOWN_KEYS) names.push(`and ${(keys.length - SHOWN_KEYS).toLocaleString("en")} more`);
   ask({
-    title: "Revoke this lease?",
-    content: [h("p", {}, "Its keys are deleted immediately.")],
+    title: `Revoke lease ${BigInt(id).toString(16)}?`,
+    content: [h("p", {}, keys.length ? `Its keys are deleted immediately: ${names.join(", ")}.` : "It has no keys.")],
     action: "Revoke",
     isDangerous: true,
     async submit() {
+      // The API cannot make this a condition of the revocation itself.
+      const { keys: current = [] } = await call("/v3/lease/timetolive", { ID: id, keys: true });
+      if (current.some((key) => !shown.has(key))) {
+        onRevoked();
+        throw new ApiError("The lease has gained keys in the meantime, so it was not revoked. Close this, and look again.");
+      }
       await call("/v3/lease/revoke", { ID: id });
       onRevoked();
     },

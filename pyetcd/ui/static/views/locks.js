@@ -1,4 +1,4 @@
-// Locks and elections: who holds them, who is waiting, for how long, and from which machine.
+// Locks and elections: who holds them, who is waiting, since when, and from which machine.
 
 import { call, decode } from "../api.js";
 import { caller, readCaller } from "../caller.js";
@@ -8,6 +8,7 @@ import { h, replace } from "../dom.js";
 import { ApiError, ignoreApiError } from "../errors.js";
 import { follow } from "../follow.js";
 import { toLabel, toPath } from "../keys/names.js";
+import { staleBanner } from "../keys/stale.js";
 import * as v3 from "../keys/v3.js";
 import { memberUrls } from "../settings.js";
 import { duration } from "../time.js";
@@ -24,7 +25,7 @@ const NONE_VISIBLE = "None of the keys that you may read belongs to a lock or an
 export function show(root, { signal }) {
   const cards = h("div", { className: "candidates" });
   const notice = h("p", { className: "notice", hidden: true }, ABOUT_HIDDEN);
-  root.append(h("h1", {}, "Locks and elections"), notice, cards);
+  root.append(h("h1", {}, "Locks and elections"), staleBanner(signal), notice, cards);
 
   // `locks` is [[name, candidates], ...], because `follow` compares results as JSON, which cannot represent a Map.
   async function read() {
@@ -81,7 +82,9 @@ function drawCandidate({ name, key, value, client, seconds, state }, onChange) {
   const machine = value
     ? h("span", {}, concealable("span", decode(value).text), client ? ` · ${client}` : "")
     : client || "unknown program";
-  const age = seconds === undefined ? "time unknown" : `for ${duration(Number(seconds))}`;
+  // A member knows when a candidate joined the queue, but not when it reached the front.
+  const time = seconds !== undefined && duration(Number(seconds));
+  const age = !time ? "time unknown" : isOwner ? `requested ${time} ago` : `for ${time}`;
   const kind = describeKind(key);
   const place = isOwner ? h("strong", {}, `owner${kind}`) : h("span", { className: "muted" }, `waits${kind}`);
   const release = () => deleteButton({ action: "Release", name, key, about: ABOUT_RELEASE, onChange });

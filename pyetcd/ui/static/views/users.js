@@ -72,7 +72,7 @@ function authCard({ isEnabled, isComplete, users }, change) {
 function enable(users, change) {
   const root = users.find(({ name }) => name === ROOT);
   const password = { type: "password", required: true, autocomplete: "new-password" };
-  const v2 = "The v2 API has users of its own. Turn it off with --enable-v2=false, or enable them, too.";
+  const v2 = "If the v2 API is in use, it stays open. Enable its own users too, or pass --enable-v2=false.";
   ask({
     title: "Turn authentication on",
     content: [
@@ -148,12 +148,13 @@ function editUser(user, roles, change) {
       const name = user?.name ?? form.get("name");
       const password = form.get("password");
       if (!user) await change("user/add", { name, password, options: { no_password: !password } });
-      else if (password) await change("user/changepw", { name, password });
       const chosen = form.getAll("role");
       for (const role of roles) {
         if (chosen.includes(role) && !has(role)) await change("user/grant", { user: name, role });
         if (!chosen.includes(role) && has(role)) await change("user/revoke", { name, role });
       }
+      // This comes last, because it ends that user's sessions, which may include this one.
+      if (user && password) await change("user/changepw", { name, password });
     },
   });
 }

@@ -1,13 +1,15 @@
 // The changes of keys, as they happen.
 
-import { decode, decodeBytes, stream } from "../api.js";
+import { decode, decodeBytes } from "../api.js";
 import { readCaller } from "../caller.js";
 import { concealable } from "../conceal.js";
 import { h } from "../dom.js";
 import { ApiError, ignoreApiError } from "../errors.js";
-import { withLineBreaks } from "../json.js";
-import { fromPath, fromText, toLabel, toPath, toText } from "../keys/names.js";
+import { isJson, withLineBreaks } from "../json.js";
+import { foldCase, fromPath, fromText, toLabel, toPath, toText } from "../keys/names.js";
+import { staleBanner } from "../keys/stale.js";
 import { origins } from "../keys/v3.js";
+import { Watcher } from "../keys/watcher.js";
 import { prefixRange } from "../ranges.js";
 
 const SHOWN_CHANGES = 200;
@@ -26,7 +28,12 @@ export function show(root, { path, signal }) {
   let leave = new AbortController();
   // Changes that are not drawn yet, the newest one first
   let waiting = [];
-  let number = 0;
+  // The number of changes that match the filter, and that of all changes
+  let [number, total] = [0, 0];
+  // The newest changes, whether or not they match the filter
+  let recent = [];
+  // Whether the filter was changed after some changes had been dropped
+  let isPartial = false;
   // Whether the watch is established. Until then, `status` explains why not.
   let isConnected = false;
   // The watched keys, and whether their origins are being read
@@ -40,9 +47,10 @@ export function show(root, { path, signal }) {
   const filter = field("Key or value contains", { type: "search", value: contained ?? "" });
   const pause = h("button", { "aria-pressed": false }, "Pause");
   const status = h("p", { className: "muted small", role: "status" });
+  const gap = h("p", { className: "notice", role: "status" });
   const list = h("ol", { className: "changes" });
   const fields = h("div", { className: "row fields" }, prefix, filter, pause);
-  root.append(h("h1", {}, "Watch"), h("section", { className: "card" }, fields, status, list));
+  root.append(h("h1", {}, "Watch"), staleBanner(signal), h("section", { className: "card" }, fields, status, gap, list));
 
   async function watch() {
     leave.abort();
@@ -50,16 +58,20 @@ export function show(root, { path, signal }) {
     const end = AbortSignal.any([signal, leave.signal]);
     const start = fromText(prefix.control.value);
     range = prefixRange(start);
-    const request = { ...range, prev_kv: true };
-    waiting = [];
-    number = 0;
+    const onConnect = () => {
+      isConnected = true;
+      showNumber();
+    };
+    const watcher = new Watcher(start, { onConnect, onEvents: receive, onGap: (text) => (gap.textContent = text) });
+    [waiting, recent, number, total, isPartial] = [[], [], 0, 0, false];
+    gap.textContent = "";
     list.replaceChildren();
     connect();
     while (!end.aborted) {
       try {
         const user = await readCaller(end);
         if (user.mayRead(start, true)) {
-          await follow(request, end);
+          await watcher.follow(end);
         } else if (isUntouched && user.firstPrefix) {
           isUntouched = false;
           prefix.control.value = toText(user.firstPrefix);
@@ -77,28 +89,11 @@ export function show(root, { path, signal }) {
     }
   }
 
-  // Receives changes until the connection closes, updating `request` so that the next watch resumes there.
-  async function follow(request, end) {
-    const changes = stream("/v3/watch", { create_request: request }, { signal: end });
-    for await (const { header, created, compact_revision: oldest, events = [] } of changes) {
-      if (oldest) {
-        // The changes before this revision can no longer be read.
-        request.start_revision = oldest;
-        return;
-      }
-      if (created) {
-        isConnected = true;
-        request.start_revision ??= next(header.revision);
-        showNumber();
-      }
-      if (events.length) request.start_revision = next(events.at(-1).kv.mod_revision);
-      receive(events);
-    }
-  }
-
-  const matches = (event) => contains(event, fromText(filter.control.value).toLowerCase());
+  const matches = (event) => !filter.control.value || contains(event, foldCase(filter.control.value));
 
   function receive(events) {
+    recent = [...events.toReversed(), ...recent].slice(0, SHOWN_CHANGES);
+    total += events.length;
     const matching = events.filter(matches);
     if (!matching.length) return;
     if (!waiting.length) requestAnimationFrame(draw);
@@ -142,9 +137,9 @@ export function show(root, { path, signal }) {
   function showNumber() {
     if (!isConnected) return;
     const changes = number === 1 ? "1 change" : `${number.toLocaleString("en")} changes`;
-    status.textContent = number
-      ? `${changes} since this watch started`
-      : "Waiting for changes …";
+    const cut = number > SHOWN_CHANGES ? `. Only the newest ${SHOWN_CHANGES} are listed.` : "";
+    if (isPartial) status.textContent = `${changes}, and maybe older ones that are no longer kept${cut}`;
+    else status.textContent = number ? `${changes} since this watch started${cut}` : "Waiting for changes …";
   }
 
   pause.onclick = () => {
@@ -172,16 +167,19 @@ export function show(root, { path, signal }) {
   signal.addEventListener("abort", () => clearTimeout(typing));
   filter.control.oninput = () => {
     noteAddress();
-    waiting = waiting.filter(matches);
-    const items = [...list.children];
-    for (const item of items) item.hidden = !matches(item.event);
-    number = waiting.length + items.filter((item) => !item.hidden).length;
+    // With a filter, the list reaches back further than `recent`.
+    const kept = new Set([...recent, ...waiting, ...[...list.children].map((item) => item.event)]);
+    const matching = [...kept].filter(matches);
+    [number, isPartial] = [matching.length, kept.size < total];
+    const shown = matching.slice(0, SHOWN_CHANGES);
+    const held = pause.ariaPressed === "true" ? new Set(waiting) : new Set();
+    waiting = shown.filter((event) => held.has(event));
+    list.replaceChildren(...shown.filter((event) => !held.has(event)).map(drawChange));
     showNumber();
+    addOrigins().catch(ignoreApiError);
   };
   watch();
 }
-
-const next = (revision) => String(BigInt(revision) + 1n);
 
 function field(label, properties) {
   return h(
@@ -193,8 +191,8 @@ function field(label, properties) {
 }
 
 function contains({ type, kv }, text) {
-  const texts = [atob(kv.key), atob(kv.value ?? ""), type === "DELETE" ? "deleted" : ""];
-  return texts.some((candidate) => candidate.toLowerCase().includes(text));
+  const texts = [decode(kv.key).text, new TextDecoder().decode(decodeBytes(kv.value)), type === "DELETE" ? "deleted" : ""];
+  return texts.some((candidate) => foldCase(candidate).includes(text));
 }
 
 function drawChange(event) {
@@ -218,7 +216,10 @@ function drawDifference({ kv, prev_kv: previous }) {
   if (values.some((value) => !value || value.length > COMPARED_VALUE)) return null;
   const texts = values.map(decode);
   if (texts.some(({ isText }) => !isText)) return null;
-  const toLines = ({ text }) => withLineBreaks(text).trim().split("\n").map((line) => line.trim().replace(/,$/, ""));
+  const toLines = ({ text }) => {
+    const lines = withLineBreaks(text).trim().split("\n");
+    return isJson(text) ? lines.map((line) => line.trim().replace(/,$/, "")) : lines;
+  };
   const [before, after] = texts.map(toLines);
   if (after.length === 1) return null;
   // Sets instead of a real diff, because hundreds of changes can arrive for each frame.

@@ -12,7 +12,9 @@ def version() -> None:
     """Print the versions of etcdctl, its API and this program."""
     # Scripts parse the first line and compare it with etcd version numbers.
     click.echo(f"etcdctl version: {ETCD_VERSION}\nAPI version: {major_minor(ETCD_VERSION)}")
-    click.echo(f"pyetcdctl version: {VERSION}")
+    # Under etcdctl's name, a search for "etcdctl version" must match only that line.
+    is_alias = click.get_current_context().find_root().info_name == "etcdctl"
+    click.echo(f"pyetcdctl {'release' if is_alias else 'version'}: {VERSION}")
 
 
 @click.command("options", cls=GoCommand)

@@ -1,14 +1,14 @@
 """`pyetcd run`: runs a command, such as a test suite, with an etcd server of its own."""
 
-import os
 import shutil
 import signal
 import subprocess
 import sys
 from collections.abc import Sequence
 from types import FrameType
-from typing import Final
+from typing import Any, Final
 
+from pyetcd.base.system.programs import is_in_foreground, start_options
 from pyetcd.client import client_folder
 from pyetcd.config import ConfigError
 from pyetcd.testing.server import Server
@@ -44,9 +44,9 @@ def main(arguments: Sequence[str]) -> int:
         return _refuse("specify a command after --, such as: pyetcd run -- npm test", 2)
     try:
         with Server(*flags) as etcd:
-            environment = os.environ | _variables(etcd)
-            environment.pop("ETCDCTL_DISCOVERY_SRV", None)  # It would take precedence.
-            return _run(command, environment)
+            options = start_options(_variables(etcd))
+            options["env"].pop("ETCDCTL_DISCOVERY_SRV", None)  # It would take precedence.
+            return _run(command, options)
     except ConfigError as error:
         return _refuse(str(error), error.exit_status)
 
@@ -62,7 +62,7 @@ def _variables(etcd: Server) -> dict[str, str]:
     }
 
 
-def _run(command: Sequence[str], environment: dict[str, str]) -> int:
+def _run(command: Sequence[str], options: dict[str, Any]) -> int:
     process: subprocess.Popen[bytes] | None = None
     early_signals: list[int] = []
 
@@ -70,7 +70,7 @@ def _run(command: Sequence[str], environment: dict[str, str]) -> int:
         if process is None:
             early_signals.append(signum)
         # Don't forward terminal signals such as Ctrl-C: a foreground command already gets them.
-        elif signum == signal.SIGTERM or not _is_in_foreground():
+        elif signum == signal.SIGTERM or not is_in_foreground():
             process.send_signal(signum)
 
     for signum in _FORWARDED:
@@ -79,7 +79,7 @@ def _run(command: Sequence[str], environment: dict[str, str]) -> int:
         # Resolve the command first: Windows only looks for .exe files, and would miss npm.cmd.
         command = [shutil.which(command[0]) or command[0], *command[1:]]
     try:
-        process = subprocess.Popen(command, env=environment)
+        process = subprocess.Popen(command, **options)
     except FileNotFoundError:
         return _refuse(f"there is no command {command[0]}", _NOT_FOUND)
     except OSError as error:
@@ -88,15 +88,6 @@ def _run(command: Sequence[str], environment: dict[str, str]) -> int:
         forward(early, None)
     status = process.wait()
     return status if status >= 0 else 128 - status
-
-
-def _is_in_foreground() -> bool:
-    if sys.platform == "win32":
-        return True
-    try:
-        return os.tcgetpgrp(0) == os.getpgrp()
-    except OSError:
-        return False  # stdin is not a terminal.
 
 
 def _refuse(line: str, status: int) -> int:

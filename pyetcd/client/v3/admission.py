@@ -4,7 +4,7 @@ All candidates for NAME queue in the order in which they created their keys unde
 looks only at older keys, so once it has admitted a candidate, no later one can displace it.
 """
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -19,11 +19,15 @@ _FOREIGN: Final = (
     " keep registrations and other locks outside {}/"
 )
 _READER: Final = "read-"
+_SLOT: Final = "slots"
 
 
 @dataclass(frozen=True, slots=True)
 class Admission:
-    """Admits a candidate once fewer than `limit` older keys conflict with it."""
+    """Admits a candidate once fewer than `limit` older keys conflict with it.
+
+    A semaphore shares its slots only with semaphores, so it waits for any other older key.
+    """
 
     # What messages call this kind of lock, before its name
     noun: str
@@ -33,10 +37,12 @@ class Admission:
 
     def reads(self, name: str, token: int) -> list[Get]:
         """Return the reads that find the nearest conflicting keys created before `token`."""
-        first, readers = f"{name}/", f"{name}/{_READER}"
+        first, readers, slots = f"{name}/", f"{name}/{_READER}", f"{name}/{_SLOT}"
         ranges = [(first, end_of(first))]
         if self.tag == _READER:
             ranges = [(first, readers), (end_of(readers), end_of(first))]
+        elif self.limit > 1:
+            ranges = [(slots, end_of(slots)), (first, slots), (end_of(slots), end_of(first))]
         return [
             Get(
                 start,
@@ -50,14 +56,17 @@ class Admission:
             for start, end in ranges
         ]
 
-    def blockers(self, listings: Iterable[Listing]) -> list[KeyValue]:
+    def blockers(self, listings: Sequence[Listing]) -> list[KeyValue]:
         """Return no keys if the candidate is admitted, given the results of `reads`.
 
         Otherwise, it cannot be admitted until one of the returned keys is deleted.
         """
+        if self.limit > 1:
+            slots, *listings = listings
+            if not any(listing.kvs for listing in listings):
+                return [*reversed(slots.kvs)] if len(slots.kvs) == self.limit else []
         older = [kv for listing in listings for kv in listing.kvs]
-        older.sort(key=lambda kv: kv.create_revision)
-        return older[-self.limit :] if len(older) >= self.limit else []
+        return [max(older, key=lambda kv: kv.create_revision)] if older else []
 
 
 EXCLUSIVE: Final = Admission("lock")
@@ -79,4 +88,4 @@ def explain_foreign_key(name: str, kv: KeyValue) -> str:
 def up_to(limit: int) -> Admission:
     """Return the rule of a semaphore. Raises ValueError unless `limit` is a positive integer."""
     limit = counted("limit", limit, 1)
-    return Admission("semaphore", f"slots{limit}-", limit)
+    return Admission("semaphore", f"{_SLOT}{limit}-", limit)

@@ -1,21 +1,25 @@
 """The context managers that the clients return for locks, watches and the like.
 
 Other client libraries return the lock or iterator directly, so it is easy to forget the `with`.
-These classes report that mistake, and also a block that ends because it is garbage-collected.
-Otherwise, the program would run unaware that it holds no lock.
+These classes report that mistake, because the program would run unaware that it holds no lock. For
+the same reason, they keep an open block from being garbage-collected.
 """
 
-import asyncio
-import sys
 import warnings
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager
 from functools import partial, wraps
 from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
-from pyetcd.client.forks import Origin
+# The blocks that have been entered and not left. Collecting one would run its cleanup.
+_open: Final[set[object]] = set()
+
+
+def forget_open_blocks() -> None:
+    """Let the open blocks be collected at exit, while their cleanup can still use its modules."""
+    _open.clear()
 
 
 class _Explained:
@@ -23,11 +27,7 @@ class _Explained:
 
     usage = "use a block: `with client.lock(…) as lock:` or `with client.watch(…) as events:`"
     is_used = False
-    # What the block keeps going, such as "the lock 'a'". Only internal blocks have none.
-    subject = ""
     _is_entered = False
-    # While the block is open, the process that has entered it and the event loop that serves it
-    _open_in: tuple[Origin, asyncio.AbstractEventLoop] | None = None
     # The wrapped context manager. It comes from `contextlib`, so it also works as a decorator.
     _manager: object
 
@@ -58,29 +58,13 @@ class _Explained:
     def __del__(self) -> None:
         if not self.is_used:
             warnings.warn(f"this call had no effect; {self.usage}", RuntimeWarning, stacklevel=2)
-        elif self.subject and self._open_in is not None and not sys.is_finalizing():
-            origin, loop = self._open_in
-            if not origin.is_inherited and loop.is_running():
-                warnings.warn(
-                    f"{self.subject} has ended, because its open block was garbage-collected;"
-                    " keep a reference to the block, or to the ExitStack that has entered it",
-                    RuntimeWarning,
-                    stacklevel=2,
-                )
 
 
 class Block[T](_Explained, AbstractContextManager[T]):
     """A context manager returned by `Client`."""
 
-    def __init__(
-        self,
-        manager: AbstractContextManager[T],
-        subject: str = "",
-        find_loop: Callable[[], asyncio.AbstractEventLoop] | None = None,
-    ) -> None:
+    def __init__(self, manager: AbstractContextManager[T]) -> None:
         self._manager: AbstractContextManager[T] = manager
-        self.subject = subject
-        self._find_loop = find_loop
 
     def __call__[F: Callable[..., Any]](self, function: F) -> F:
         """Decorate a function. Raises TypeError for coroutine and generator functions."""
@@ -96,10 +80,8 @@ class Block[T](_Explained, AbstractContextManager[T]):
 
     def __enter__(self) -> T:
         self._enter_once()
-        loop = None if self._find_loop is None else self._find_loop()
         value = self._manager.__enter__()
-        if loop is not None:
-            self._open_in = Origin(), loop
+        _open.add(self)
         return value
 
     def __exit__(
@@ -108,7 +90,7 @@ class Block[T](_Explained, AbstractContextManager[T]):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool | None:
-        self._open_in = None
+        _open.discard(self)
         return self._manager.__exit__(kind, error, trace)
 
 
@@ -121,11 +103,6 @@ class AsyncBlock[T](_Explained, AbstractAsyncContextManager[T]):
         self._create = create
         self._manager: AbstractAsyncContextManager[T] = create()
 
-    def named(self, subject: str) -> Self:
-        """Set what a warning calls this block, and return the block."""
-        self.subject = subject
-        return self
-
     def again(self) -> AsyncBlock[T]:
         """Return a new context manager for the same call, since a manager is single-use."""
         self.is_used = True
@@ -134,7 +111,7 @@ class AsyncBlock[T](_Explained, AbstractAsyncContextManager[T]):
     async def __aenter__(self) -> T:
         self._enter_once()
         value = await self._manager.__aenter__()
-        self._open_in = Origin(), asyncio.get_running_loop()
+        _open.add(self)
         return value
 
     async def __aexit__(
@@ -143,7 +120,7 @@ class AsyncBlock[T](_Explained, AbstractAsyncContextManager[T]):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool | None:
-        self._open_in = None
+        _open.discard(self)
         return await self._manager.__aexit__(kind, error, trace)
 
 

@@ -188,7 +188,7 @@ class Client(BlockingAdmin):
             ):
                 yield
 
-        return Block(hold_signals(), f"the registration of {address!r}", self._find_loop)
+        return Block(hold_signals())
 
     def run_as_leader(
         self,

@@ -109,7 +109,7 @@ class Candidate:
             await self._gateway.until_answered(self._read_queue)
 
     async def _wait_for_blockers(self) -> None:
-        if (limit := self._admission.limit) == 1:
+        if (limit := len(self._blockers)) == 1:
             # Watching only the nearest key in the way makes a release wake only one waiter.
             await self._wait_for_deletion(self._blockers[0], self._revision)
         else:

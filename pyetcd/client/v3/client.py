@@ -496,7 +496,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
 
         If the lease is lost, the block is cancelled at its next `await`, and LeaseLost is raised.
         """
-        return hold(self._gateway, ttl_seconds).named(f"a lease of {ttl_seconds} s")
+        return hold(self._gateway, ttl_seconds)
 
     def register(
         self,
@@ -516,8 +516,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         within 2.4 seconds even if the cluster is unavailable, and the client keeps trying. Invalid
         arguments and rejected credentials are still raised.
         """
-        block = self._register(key, value, ttl_seconds, required)
-        return block.named(f"the registration of {key!r}")
+        return self._register(key, value, ttl_seconds, required)
 
     @async_block
     async def _register(
@@ -557,7 +556,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
                 async with self._list_service(prefix, address, ttl_seconds, signals):
                     yield
 
-        return hold_signals().named(f"the registration of {address!r}")
+        return hold_signals()
 
     def _list_service(
         self, prefix: Key, address: str, ttl_seconds: int, signals: StopSignals
@@ -591,8 +590,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         keep a former holder from writing, guard writes with `Lock.condition` or `Lock.token`.
         LeaseLost is also raised if this program's key is deleted while it is waiting.
         """
-        block = acquire(self._gateway, name, EXCLUSIVE, value, ttl_seconds, wait_seconds, lease)
-        return block.named(f"the lock {name!r}")
+        return acquire(self._gateway, name, EXCLUSIVE, value, ttl_seconds, wait_seconds, lease)
 
     def read_lock(
         self,
@@ -608,8 +606,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         Any number of readers can hold the lock together. Readers and writers are served in the
         order in which they arrive, so neither can starve. Otherwise, this works like `lock`.
         """
-        block = acquire(self._gateway, name, SHARED, value, ttl_seconds, wait_seconds, lease)
-        return block.named(f"the read lock {name!r}")
+        return acquire(self._gateway, name, SHARED, value, ttl_seconds, wait_seconds, lease)
 
     def semaphore(
         self,
@@ -626,8 +623,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         If programs pass different limits, each waits until fewer than its own limit are ahead of
         it. Otherwise, this works like `lock`.
         """
-        block = acquire(self._gateway, name, up_to(limit), value, ttl_seconds, wait_seconds, lease)
-        return block.named(f"the slot of the semaphore {name!r}")
+        return acquire(self._gateway, name, up_to(limit), value, ttl_seconds, wait_seconds, lease)
 
     def campaign(
         self,
@@ -646,8 +642,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         If the leadership is lost, the block is cancelled at its next `await`, and LeaseLost is
         raised.
         """
-        block = acquire(self._gateway, name, LEADERSHIP, value, ttl_seconds, wait_seconds, lease)
-        return block.named(f"the leadership of {name!r}")
+        return acquire(self._gateway, name, LEADERSHIP, value, ttl_seconds, wait_seconds, lease)
 
     def run_as_leader(
         self,
@@ -721,7 +716,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         short-lived leaders. It raises TimeoutError if nothing changes within `wait_seconds`, and
         remains usable afterwards.
         """
-        return self._observe(name, wait_seconds).named(f"the observation of {name!r}")
+        return self._observe(name, wait_seconds)
 
     @async_block
     async def _observe(

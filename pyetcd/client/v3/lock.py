@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 
-from pyetcd.client.endpoints import check_wait, warn
+from pyetcd.client.endpoints import check_wait
 from pyetcd.client.errors import Closed, Unavailable
 from pyetcd.client.v3.admission import Admission
 from pyetcd.client.v3.block import async_block
@@ -50,11 +50,11 @@ class Lock:
 
 
 def check_name(name: object) -> None:
-    """Reject None as the name of a lock or election, and warn if the name is bytes."""
+    """Reject the names of a lock or election that would silently name another one."""
     if name is None:
         raise TypeError("the name of a lock or election must be a str, not None")
-    if isinstance(name, bytes):
-        warn(f'the name {name!r} is bytes, so its keys start with "{name!r}/"; pass a str')
+    if isinstance(name, bytes | bytearray | memoryview):
+        raise TypeError(f"the name of a lock or election must be a str, not {name!r}; decode it")
 
 
 @async_block

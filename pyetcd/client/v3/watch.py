@@ -13,7 +13,7 @@ from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.watch_connection import Compacted as Compacted
 from pyetcd.client.v3.watch_connection import WatchConnection
 from pyetcd.client.v3.watch_stream import size_of
-from pyetcd.client.v3.wire import Event, KeyRange, counted, decoded
+from pyetcd.client.v3.wire import Event, KeyRange, counted
 
 # A watch stops reading once it has this much that the caller has not consumed.
 _READ_AHEAD_BYTES: Final = 1 << 18
@@ -100,7 +100,6 @@ class EventStream(AsyncWatch):
         lost connection raises Disconnected.
         """
         start_revision = counted("start_revision", start_revision, 0)
-        self.subject = f"the watch of {decoded(key_range[0])!r}"
         self._wait_seconds = check_wait(wait_seconds)
         self._connection = WatchConnection(
             gateway,

@@ -1,11 +1,11 @@
 """The `watch` and `exec-watch` commands."""
 
 import asyncio
-import os
 from contextlib import suppress
 
 import click
 
+from pyetcd.base.system.programs import forwarding_sigterm, start_options
 from pyetcd.client.v2 import Client, Event, Watcher
 from pyetcd.ctl.grammar import GoCommand, number, raw_arguments, switch
 from pyetcd.ctl.settings import Settings, pass_settings
@@ -63,26 +63,33 @@ def exec_watch(
         raise bad_arguments("key and command to exec required")
     key, *program = args
 
+    # One task per running program. Each task reaps its process, so that no zombies remain.
+    running: dict[asyncio.Task[None], asyncio.subprocess.Process] = {}
+
     async def action(client: Client) -> None:
-        # One task per running program. Each task reaps its process, so that no zombies remain.
-        running: set[asyncio.Task[None]] = set()
         try:
             async for event in Watcher(client, key, recursive=recursive, after_index=after_index):
                 if event.node.is_dir:
                     click.echo(f"Ignored dir {event.node.key} change", err=True)
                     continue
-                task = asyncio.create_task(_wait(program, await start(program, event)))
-                running.add(task)
-                task.add_done_callback(running.discard)
+                process = await start(program, event)
+                task = asyncio.create_task(_wait(program, process))
+                running[task] = process
+                task.add_done_callback(running.pop)
         finally:
             await asyncio.gather(*running)
 
-    run_until_interrupt(settings, action)
+    def terminate_all() -> None:
+        for process in running.values():
+            with suppress(ProcessLookupError):
+                process.terminate()
+
+    with forwarding_sigterm(terminate_all):
+        run_until_interrupt(settings, action)
 
 
 async def start(program: list[str], event: Event) -> asyncio.subprocess.Process:
-    environment = {
-        **os.environ,
+    variables = {
         "ETCD_WATCH_ACTION": event.action,
         "ETCD_WATCH_MODIFIED_INDEX": str(event.node.modified_index),
         "ETCD_WATCH_KEY": event.node.key,
@@ -90,7 +97,7 @@ async def start(program: list[str], event: Event) -> asyncio.subprocess.Process:
     }
     try:
         return await asyncio.create_subprocess_exec(
-            *program, env=environment, stdin=asyncio.subprocess.DEVNULL
+            *program, stdin=asyncio.subprocess.DEVNULL, **start_options(variables)
         )
     except (OSError, ValueError) as error:
         if isinstance(error, FileNotFoundError):

@@ -37,7 +37,8 @@ _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 async def copy(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None:
     """Copy a key or a folder.
 
-    If a key has a lease, its copy gets a lease of its own, with the time that was left.
+    If a key has a lease, its copy gets a lease of its own, with the time that was left. The keys of
+    locks and elections are left out.
 
     The copy is atomic for up to 4,000 keys and 1 MiB. A command that undoes the change is printed
     on stderr.
@@ -57,7 +58,7 @@ async def move(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None
     """Rename a key or a folder.
 
     A key with a lease gets a new one, with the time that was left. The keys of locks and elections
-    in a folder stay in place.
+    stay in place.
 
     The change is atomic for up to 4,000 keys and 1 MiB. A command that undoes it is printed on
     stderr.
@@ -83,10 +84,11 @@ async def _copy(
     kvs, revision = found.kvs, header_of(found).revision
     if not literal:
         target = _target_prefix(source, target, kvs) if prefix else _target_key(source, target)
-    # Deleting such a key would release the lock while its holder still relies on it.
-    locks = {kv.key for kv in kvs if is_move and prefix and is_lock_key(kv.key, kv.lease)}
+    # A copy of such a key would take a lock, and deleting it would release one.
+    locks = {kv.key for kv in kvs if is_lock_key(kv.key, kv.lease)}
     if not (kvs := [kv for kv in kvs if kv.key not in locks]):
-        raise failure(f"all keys in {quoted(source)} belong to locks or elections")
+        subject = f"all keys in {quoted(source)} belong" if prefix else f"{quoted(source)} belongs"
+        raise failure(f"{subject} to locks or elections")
     copies = [
         KeyValue(target + kv.key[len(source) :], value=kv.value, lease=kv.lease) for kv in kvs
     ]
@@ -96,23 +98,20 @@ async def _copy(
         raise bad_arguments(f"{quoted(target)} is the same as {quoted(source)}, or overlaps it")
     if is_move and prefix and target.startswith(source):
         raise bad_arguments(f"{quoted(target)} is the same as {quoted(source)}, or inside it")
-    existing: dict[bytes, KeyValue] = {}
-    may_replace_leases = prefix and any(kv.lease for kv in kvs)
-    if dry_run or with_diff or not overwrite or may_replace_leases:
-        request = rpc.RangeRequest(copies[0].key, copies[-1].key + b"\0", revision=revision)
-        # etcd 3.7 omits the leases from a listing without values.
-        request.keys_only = not (with_diff or (overwrite and may_replace_leases))
-        existing = {kv.key: kv for kv in (await cluster.call(request, rpc.RangeResponse)).kvs}
+    request = rpc.RangeRequest(copies[0].key, copies[-1].key + b"\0", revision=revision)
+    # etcd 3.7 omits the leases from a listing without values.
+    request.keys_only = not (with_diff or overwrite)
+    existing = {kv.key: kv for kv in (await cluster.call(request, rpc.RangeResponse)).kvs}
     if not overwrite and (
         taken := next((duplicate for duplicate in copies if duplicate.key in existing), None)
     ):
         hint = "to replace existing keys, add --overwrite"
         raise failure(f"{quoted(taken.key)} exists already", hint=hint)
-    leased = [duplicate for duplicate in copies if duplicate.lease]
-    in_use = {kv.key for kv in leased if prefix and _is_in_use(existing.get(kv.key))}
+    in_use = {kv.key for kv in copies if _is_in_use(existing.get(kv.key))}
+    leased = [(kv.key, kv.lease) for kv in copies if kv.lease and kv.key not in in_use]
     leases = CopyLeases(cluster)
-    seconds = await leases.read((kv.key, kv.lease) for kv in leased if kv.key not in in_use)
-    for note in _notes(len(leased) - len(in_use), seconds, len(in_use), len(locks)):
+    seconds = await leases.read(leased)
+    for note in _notes(len(leased), seconds, len(in_use), len(locks)):
         click.echo(note, err=True)
     if dry_run or with_diff:
         plan = [

@@ -6,16 +6,16 @@ import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import closing, suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import click
 
-from pyetcd.client.errors import NO_QUORUM
+from pyetcd.client.errors import NO_QUORUM, RevisionCompacted
 from pyetcd.client.v3.admission import EXCLUSIVE
 from pyetcd.client.v3.deadline import OWNER_ADVICE, NoResponse
 from pyetcd.client.v3.lease import LeaseLost
 from pyetcd.client.v3.lock import Lock, acquire
-from pyetcd.client.v3.watch_connection import Compacted, Disconnected, WatchConnection
+from pyetcd.client.v3.watch_connection import Compacted, WatchConnection
 from pyetcd.client.v3.wire import range_of
 from pyetcd.ctl.grammar import GoCommand, arguments, duration, raw_arguments, switch, whole_seconds
 from pyetcd.ctl.settings import Settings, pass_settings
@@ -25,7 +25,7 @@ from pyetcd.ctl.v3.once import run_once
 from pyetcd.ctl.v3.output import show_keys
 from pyetcd.ctl.v3.program import describe_end, run_program
 from pyetcd.ctl.v3.quiet import without_warnings
-from pyetcd.ctl.v3.supervision import run_supervised
+from pyetcd.ctl.v3.supervision import despite_signals, go_on, run_supervised
 from pyetcd.protocol.messages.rpc import RangeRequest, RangeResponse, SortOrder, SortTarget
 
 _TTL_SECONDS: Final = 60
@@ -39,7 +39,11 @@ _TAKEN: Final = 75
 @whole_seconds(
     "--ttl", default=_TTL_SECONDS, text="seconds until the lock expires if its holder crashes"
 )
-@switch("--kill-on-loss", text="terminate the program and its children if the lock is lost")
+@click.option(
+    "--kill-on-loss/--no-kill-on-loss",
+    default=None,
+    help="terminate the program and its children if the lock is lost (default, except as etcdctl)",
+)
 @duration(
     "--wait",
     default=None,
@@ -56,16 +60,16 @@ def lock(
     settings: Settings,
     args: tuple[str, ...],
     ttl: int,
-    kill_on_loss: bool,
+    kill_on_loss: bool | None,
     wait: float | None,
     once_for: str | None,
 ) -> None:
     """Acquire a lock, and hold it until interrupted or while a program runs.
 
-    The program's environment contains ETCD_LOCK_KEY and ETCD_LOCK_REV. Even after a signal, the
-    lock is held until the program exits. This command returns the program's exit code, or 1 if the
-    program succeeded but the lock was lost or could not be released. If the lock is lost, the
-    program keeps running unless you pass --kill-on-loss.
+    The program's environment contains ETCD_LOCK_KEY and ETCD_LOCK_REV. It is terminated if the lock
+    is lost, so choose a --ttl that outlasts a short outage. SIGTERM is forwarded to the program,
+    and the lock is held until it exits. This command returns the program's exit code, or 1 if the
+    lock was lost or could not be released.
 
     The command waits for the lock indefinitely, because --timeout only limits connecting. To give
     up after some time, with exit code 75, pass --wait.
@@ -82,8 +86,8 @@ def lock(
         raise bad_arguments("--once-for requires a program; add -- PROGRAM")
     if once_for is not None and not once_for.strip():
         raise bad_arguments("--once-for is empty", 'name the period, as in --once-for="$(date -I)"')
-    if kill_on_loss and sys.platform == "win32":
-        raise bad_arguments("--kill-on-loss is not supported on Windows")
+    if kill_on_loss is None:
+        kill_on_loss = click.get_current_context().find_root().info_name != "etcdctl"
 
     if wait is not None and wait == int(wait):
         wait = int(wait)  # The error then says "3 s" rather than "3.0 s".
@@ -133,20 +137,25 @@ def elect(settings: Settings, name: str, value: str | None = None, *, listen: bo
 
 async def _observe(cluster: ClusterClient, name: str) -> None:
     """Print each leader. Unlike the Observe method, a watch can tell that its member hangs."""
-    keys, shown = range_of(f"{name}/", True), None
-    watch = WatchConnection(cluster.gateway, keys, reconnects=False)
-    with closing(watch), suppress(Compacted, Disconnected):
-        await cluster.connected(watch.open)
-        revisions = {watch.next_revision - 1}
-        while True:
-            for revision in sorted(revisions):
-                request = RangeRequest(*keys, 1, revision, SortOrder.ASCEND, SortTarget.CREATE)
-                answer = await cluster.call(request, RangeResponse)
-                if answer.kvs and answer.kvs != shown:
-                    shown = answer.kvs
-                    show_keys(cluster.settings, RangeResponse(answer.header, shown, count=1))
-            revisions = {event.kv.mod_revision for event in (await watch.next()).events}
-    raise failure("elect: observer lost")
+    gateway, keys, shown = cluster.gateway, range_of(f"{name}/", True), None
+    # Only the first connection may fail, because the address may be wrong.
+    connect: Callable[[Callable[[], Awaitable[Any]]], Awaitable[Any]] = cluster.connected
+    while True:
+        watch = WatchConnection(gateway, keys)
+        # If the missed changes are gone, continue with the current leader.
+        with closing(watch), suppress(Compacted, RevisionCompacted):
+            await connect(watch.open)
+            connect, revisions = gateway.until_answered, {watch.next_revision - 1}
+            while True:
+                for revision in sorted(revisions):
+                    request = RangeRequest(*keys, 1, revision, SortOrder.ASCEND, SortTarget.CREATE)
+                    answer = await gateway.until_answered(
+                        partial(gateway.call, request, RangeResponse)
+                    )
+                    if answer.kvs and answer.kvs != shown:
+                        shown = answer.kvs
+                        show_keys(cluster.settings, RangeResponse(answer.header, shown, count=1))
+                revisions = {event.kv.mod_revision for event in (await watch.next()).events}
 
 
 async def _own(
@@ -206,27 +215,18 @@ async def _wait_for_signal(lock: Lock) -> None:
     except asyncio.CancelledError:
         if not lock.is_held:
             raise
-        _go_on()
-
-
-def _go_on() -> None:
-    """Clear the current task's cancellation so that it can continue."""
-    task = asyncio.current_task()
-    assert task is not None, "no task"
-    task.uncancel()
+        go_on()
 
 
 async def _run(program: list[str], variables: dict[str, str], lock: Lock) -> int:
+    """Run a program that keeps running if the lock is lost."""
     running = asyncio.create_task(run_program(program, variables))
-    while not running.done():
+    while True:
         try:
-            await asyncio.wait([running])
+            return await despite_signals(running, lock)
         except asyncio.CancelledError:
-            # The program keeps running after a signal, so it still needs the lock.
-            _go_on()
-            if not lock.is_held:
-                click.echo("Warning: the lock is lost, but the program still runs", err=True)
-    return running.result()
+            go_on()
+            click.echo("Warning: the lock is lost, but the program still runs", err=True)
 
 
 def _with_signals(

@@ -10,6 +10,7 @@ import sys
 import unicodedata
 from collections.abc import Iterable, Mapping, Sequence
 from enum import IntEnum
+from itertools import batched, starmap
 from os import get_terminal_size
 from typing import Any, Final, TypeAlias
 
@@ -48,6 +49,7 @@ class LeaseId(Id):
     digits = 16
 
 
+_LINES_PER_WRITE: Final = 100
 # Control characters, line separators, and characters that change the writing direction
 _MISLEADING: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 _ESCAPES: Final = {
@@ -77,8 +79,7 @@ def show(
     """
     match settings.output:
         case "simple":
-            for line in lines:
-                click.echo(line)
+            _show_lines(lines)
         case "json":
             show_json(go_fields(answer))
         case "protobuf":
@@ -101,10 +102,19 @@ def show_json(value: object) -> None:
 
 def show_fields(fields: Fields, as_hex: bool = False) -> None:
     """Print one name and value per line. A field without a name produces an empty line."""
-    for name, value in fields:
+
+    def line(name: str, value: object) -> str:
         if as_hex and isinstance(value, Id):
             value = Plain(f"{value:0{value.digits}x}")
-        click.echo(f'"{name}" : {field_text(value)}' if name else "")
+        return f'"{name}" : {field_text(value)}' if name else ""
+
+    _show_lines(starmap(line, fields))
+
+
+def _show_lines(lines: Iterable[str]) -> None:
+    """Print a short response with one write, because a script may read one line and close."""
+    for part in batched(lines, _LINES_PER_WRITE, strict=False):
+        click.echo("\n".join(part))
 
 
 def _width(text: str) -> int:

@@ -1,13 +1,16 @@
 """Runs a user-supplied program for `lock` or `watch`."""
 
 import asyncio
-import os
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import Future
 from contextlib import contextmanager
 from typing import Any
+
+from pyetcd.base.system.programs import forwarding_sigterm, start_options
 
 
 async def run_program(program: Sequence[str], variables: Mapping[str, str]) -> int:
@@ -17,8 +20,17 @@ async def run_program(program: Sequence[str], variables: Mapping[str, str]) -> i
     in a `while read` loop. Raises OSError if the program cannot be started.
     """
     with starting(program, variables) as options:
-        process = await asyncio.create_subprocess_exec(*program, **options)
-    return await process.wait()
+        process = subprocess.Popen(program, **options)  # noqa: ASYNC220
+    with forwarding_sigterm(process.terminate):
+        return await exit_of(process)
+
+
+def exit_of(process: subprocess.Popen[bytes]) -> asyncio.Future[int]:
+    """Return a future for the exit code. Unlike an executor's thread, its own delays no exit."""
+    exited: Future[int] = Future()
+    exited.set_running_or_notify_cancel()
+    threading.Thread(target=lambda: exited.set_result(process.wait()), daemon=True).start()
+    return asyncio.wrap_future(exited)
 
 
 @contextmanager
@@ -26,7 +38,7 @@ def starting(program: Sequence[str], variables: Mapping[str, str]) -> Iterator[d
     """Provide the options for starting a program, and reword a failure to start it as Go does."""
     sys.stdout.flush()
     try:
-        yield {"env": {**os.environ, **variables}, "stdin": subprocess.DEVNULL}
+        yield start_options(variables) | {"stdin": subprocess.DEVNULL}
     except OSError as error:
         is_missing = isinstance(error, FileNotFoundError)
         reason = "executable file not found in $PATH" if is_missing else error.strerror

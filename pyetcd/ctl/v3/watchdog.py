@@ -1,4 +1,4 @@
-"""The process that terminates the program of `lock --kill-on-loss` before its lease expires.
+"""The process that terminates the program of `lock` before its lease expires.
 
 It acts on its own, because pyetcdctl may be suspended or killed. To start quickly, it runs as a
 script and imports only the standard library.
@@ -7,7 +7,7 @@ Its arguments are a `NAME=VALUE` from the program's environment, and the times o
 clock for SIGTERM and for SIGKILL. It then reads these lines:
 
     two times, which replace the earlier ones
-    the ID of the program's session, once it has started
+    the program's process ID, once it has started
     an empty line, once the program has exited
 
 If its input is closed without the empty line, it kills the program at once.
@@ -19,6 +19,7 @@ import signal
 import sys
 import time
 from contextlib import suppress
+lazy import subprocess
 
 # The exit code that says that the program has been terminated
 TERMINATED = 3
@@ -28,13 +29,14 @@ _KILL_ROUNDS = 10
 
 
 class Job:
-    """A program's session, all processes that have inherited its variable, and their descendants.
+    """A program, its session, all processes that have its variable, and their descendants.
 
     The variable identifies daemons, which leave both the session and the process tree. Without
-    /proc, only the session's first process group can be found.
+    /proc, only the session's first process group can be found, or else the program's descendants.
     """
 
     def __init__(self, variable: str, session: int | None = None) -> None:
+        # The program's process ID, which is also that of its session if it has one of its own
         self.session = session
         self._variable = os.fsencode(variable)
         # The start time of each process found so far, because a child can outlive its parent
@@ -42,23 +44,23 @@ class Job:
 
     def terminate(self, kill_at: float) -> None:
         """Send SIGTERM, and SIGKILL to whatever remains at `kill_at` on the monotonic clock."""
-        self._signal(signal.SIGTERM)
-        while (seconds := kill_at - time.monotonic()) > 0 and self._signal(0):
+        self.signal_all(signal.SIGTERM)
+        while (seconds := kill_at - time.monotonic()) > 0 and self.signal_all(0):
             time.sleep(min(seconds, _POLL_SECONDS))
         self.kill()
 
     def kill(self) -> None:
         if sys.platform == "win32":
-            raise AssertionError("--kill-on-loss is not available on Windows")
+            raise AssertionError("Windows has no watchdog")
         for _ in range(_KILL_ROUNDS):
-            if not self._signal(signal.SIGKILL):
+            if not self.signal_all(signal.SIGKILL):
                 return
 
     def signal_session(self, number: int) -> None:
         """Send a signal as a terminal would, which does not reach processes that have detached."""
         _send([target for target in self._find() if target < 0], number)
 
-    def _signal(self, number: int) -> bool:
+    def signal_all(self, number: int) -> bool:
         """Send a signal to all processes, and return whether there were any."""
         return _send(self._find(), number)
 
@@ -68,13 +70,17 @@ class Job:
         The oldest come first, because a script that outlives its child starts its next command.
         """
         if not os.path.exists("/proc/self/stat"):
-            return [-self.session] if self.session else []
+            return self._find_without_proc(self.session) if self.session else []
         processes = _list_processes()
         children: dict[int, list[int]] = {}
         found = []
         for pid, (parent, _, session, started) in processes.items():
             children.setdefault(parent, []).append(pid)
-            if session == self.session or self._known.get(pid) == started or self._inherits(pid):
+            if (
+                self.session in (session, pid)
+                or self._known.get(pid) == started
+                or self._inherits(pid)
+            ):
                 found.append(pid)
         targets = []
         while found:
@@ -83,6 +89,17 @@ class Job:
             found += children.pop(pid, [])
             targets.append((int(self._known[pid]), pid, -group if session == self.session else pid))
         return [*dict.fromkeys(target for _, _, target in sorted(targets))]
+
+    def _find_without_proc(self, program: int) -> list[int]:
+        if not self._known and _send([-program], 0):
+            return [-program]
+        self._known[program] = b""
+        command = ["ps", "-A", "-o", "pid=", "-o", "ppid="]
+        listing = subprocess.run(command, capture_output=True, check=False).stdout.splitlines()
+        parents = {int(pid): int(parent) for pid, parent in map(bytes.split, listing)}
+        while children := {pid for pid in parents if parents[pid] in self._known} - {*self._known}:
+            self._known |= dict.fromkeys(children, b"")
+        return [pid for pid in self._known if pid in parents]
 
     def _inherits(self, pid: int) -> bool:
         return self._variable in _read(pid, "environ").split(b"\0")

@@ -104,6 +104,7 @@ def _assign_states(candidates: list[Candidate]) -> None:
     """Set the `state` of each candidate in a list that is sorted oldest first."""
     older_keys = Counter[bytes]()
     older_readers = Counter[bytes]()
+    older_slots = Counter[bytes]()
     for candidate in candidates:
         name = candidate.name
         parts = _parse(name, candidate.key, candidate.lease)
@@ -113,7 +114,9 @@ def _assign_states(candidates: list[Candidate]) -> None:
             candidate.state = "holds" if older_keys[name] == older_readers[name] else "waits"
             older_readers[name] += 1
         else:
-            candidate.state = "holds" if older_keys[name] < int(parts["limit"] or 1) else "waits"
+            has_slot = older_keys[name] == older_slots[name] < int(parts["limit"] or 1)
+            candidate.state = "holds" if has_slot else "waits"
+        older_slots[name] += candidate.key.startswith(b"slots", len(name) + 1)
         older_keys[name] += 1
 
 

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from pyetcd.config import ConfigError, Note, ShowAndExit
-from pyetcd.config.command_line import SYNTAX_STATUS, read
+from pyetcd.config.command_line import SYNTAX_STATUS, read, version_text
 from pyetcd.config.flags import FLAGS, Kind
 from pyetcd.config.proxies import GATEWAY, GRPC_PROXY
 from pyetcd.proxy.discovery.options import DISCOVERY
@@ -290,3 +290,8 @@ def test_every_size_or_duration_accepts_a_unit() -> None:
 def test_ambiguous_unit_is_rejected_with_the_valid_forms(flag: str, advice: str) -> None:
     with pytest.raises(ConfigError, match=advice):
         read([flag], {})
+
+
+def test_version_under_the_name_etcd_has_one_line_like_that_of_etcd(monkeypatch):
+    monkeypatch.setattr("sys.argv", ["/usr/bin/etcd", "--version"])
+    assert version_text().lower().count("etcd version") == 1

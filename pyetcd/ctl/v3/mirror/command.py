@@ -53,8 +53,8 @@ def mirror(
 
     <destination> is a comma-separated list of that cluster's client URLs. When restarted, the
     command resumes where it stopped. Copied keys have no leases; instead, the mirror deletes a copy
-    when the original key's lease expires. With --once, it leaves out the keys of locks and
-    elections. etcdctl's name for this command, make-mirror, also works.
+    when the original key's lease expires. It leaves out the keys of locks and elections.
+    etcdctl's name for this command, make-mirror, also works.
     """
     if not endpoints:
         raise bad_arguments("the destination is empty", "pass the client URLs of its members")

@@ -42,10 +42,6 @@ _UNCHECKED: Final = (
     " opposite direction would go unnoticed; to check for one, grant read access to that prefix"
 )
 _SKIPS_LOCKS: Final = "leaving out the keys of locks and elections, such as {key}"
-_COPIES_LOCKS: Final = (
-    "Warning: this also copies locks and elections, such as {key}; one that is held when the mirror"
-    " stops stays held at the destination until you delete its key"
-)
 # The HTTP status of errors such as "too many requests" and "database space exceeded"
 _EXHAUSTED: Final = 429
 
@@ -402,14 +398,13 @@ class Mirror:
         return Step(changes, replace(progress, revision=batch.revision))
 
     def _admits(self, key: bytes, lease: int) -> bool:
-        """Return whether to copy a key. Only a running mirror deletes the copy of a lock again."""
+        """Return whether to copy a key. A copied lock would stay held if the mirror stopped."""
         if not is_lock_key(key, lease):
             return True
         if not self._has_met_lock:
             self._has_met_lock = True
-            note = _SKIPS_LOCKS if self._once else _COPIES_LOCKS
-            click.echo(note.format(key=quoted(key)), err=True)
-        return not self._once
+            click.echo(_SKIPS_LOCKS.format(key=quoted(key)), err=True)
+        return False
 
 
 def _progress_in(kv: KeyValue) -> Progress:

@@ -1,10 +1,12 @@
 """In every short queue, a candidate waits for exactly the older keys that conflict with it."""
 
+from concurrent.futures import ThreadPoolExecutor
 from itertools import product
 
 import pytest
 
 from pyetcd.client.v3.admission import EXCLUSIVE, SHARED, up_to
+from scripts.harness.processes import wait_for
 
 pytestmark = pytest.mark.slow
 
@@ -30,6 +32,8 @@ def test_candidate_is_blocked_by_the_nearest_older_keys_that_conflict(etcd):
             blockers = rule.blockers(listings)
             assert not any(kv.value for kv in blockers)
             expected = older[-limit:] if len(older) >= limit else []
+            if limit > 1 and (others := [key for key in older if "/slots" not in key]):
+                expected = others[-1:]
             assert [kv.key for kv in blockers] == expected, (rule, keys, place)
 
 
@@ -37,3 +41,19 @@ def test_candidate_is_blocked_by_the_nearest_older_keys_that_conflict(etcd):
 def test_semaphore_needs_a_slot(limit):
     with pytest.raises(ValueError, match="limit"):
         up_to(limit)
+
+
+@pytest.mark.parametrize("kind", ["lock", "read_lock"])
+def test_semaphore_waits_until_a_lock_of_its_name_is_released(etcd, kind):
+    def take_slot():
+        with etcd.client.semaphore("a", 2, wait_seconds=30):
+            return etcd.client.count_prefix("a/")
+
+    with ThreadPoolExecutor() as pool:
+        with getattr(etcd.client, kind)("a"):
+            with pytest.raises(TimeoutError), etcd.client.semaphore("a", 2, wait_seconds=0):
+                pass
+            wait_for(lambda: etcd.client.count_prefix("a/") == 1)
+            holders = pool.submit(take_slot)
+            wait_for(lambda: etcd.client.count_prefix("a/") == 2)
+        assert holders.result() == 1

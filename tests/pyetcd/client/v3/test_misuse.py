@@ -7,7 +7,9 @@ import pickle
 import subprocess
 import sys
 import warnings
+import weakref
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -17,7 +19,6 @@ from pyetcd.client.endpoints import Credentials
 from pyetcd.testing import Server
 from scripts.harness.processes import wait_for
 from tests.pyetcd.testing.calls import stop_clock
-from tests.support.polling import until
 
 URL = "http://127.0.0.1:1"
 Use = Callable[[Any], Any]
@@ -71,60 +72,37 @@ def test_forgotten_with_statement_is_reported(client: Client) -> None:
         client.lock("l")
 
 
-BLOCKS = {
-    "the registration of 'web/1'": lambda client: client.register("web/1", "address"),
-    "the lock 'a'": lambda client: client.lock("a"),
-    "the read lock 'a'": lambda client: client.read_lock("a"),
-    "the slot of the semaphore 'a'": lambda client: client.semaphore("a", 2),
-    "the leadership of 'a'": lambda client: client.campaign("a", "me"),
-    "a lease of 10 s": lambda client: client.lease(),
-    "the observation of 'a'": lambda client: client.observe("a"),
-}
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("subject", "use"), [*BLOCKS.items(), ("the watch of 'a'", lambda client: client.watch("a"))]
-)
-def test_open_block_that_is_collected_says_what_has_ended(
-    etcd: Server, subject: str, use: Use
-) -> None:
-    with pytest.warns(RuntimeWarning, match=f"^{subject} has ended, because") as caught:
-        use(etcd.client).__enter__()
-    assert len(caught) == 1
-    assert not etcd.client.lease_list()
+def test_garbage_collection_releases_no_lock(etcd: Server) -> None:
+    client = ExitStack().enter_context(Client(etcd.url))
+    lock = ExitStack().enter_context(client.lock("a"))
+    gc.collect()
+    assert lock.is_held
+    assert etcd.client.leader("a")
+    client.close()
 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-@pytest.mark.parametrize("subject", BLOCKS)
-async def test_open_async_block_that_is_collected_says_what_has_ended(
-    etcd: Server, subject: str
-) -> None:
+async def test_garbage_collection_releases_no_lock_under_asyncio(etcd: Server) -> None:
     async with AsyncClient(etcd.url) as client:
-        with pytest.warns(RuntimeWarning, match=f"^{subject} has ended, because"):
-            await BLOCKS[subject](client).__aenter__()
-        await until(lambda: not etcd.client.lease_list())
+        block = weakref.ref(entered := client.lock("a"))
+        lock = await entered.__aenter__()
+        del entered
+        gc.collect()
+        assert await client.leader("a")
+        assert lock.is_held
+        await block().__aexit__(None, None, None)
 
 
 @pytest.mark.slow
-def test_block_that_ends_with_its_client_or_its_program_causes_no_warning(etcd: Server) -> None:
-    gc.collect()
-    with warnings.catch_warnings(record=True, action="always") as caught:
-        with Client(etcd.url) as client:
-            block = client.register("a", "")
-            block.__enter__()
-        del block
-        gc.collect()
-    assert not caught
+def test_program_exits_quietly_with_an_open_block(etcd: Server) -> None:
     code = (
-        f"import os, pyetcd.client; block = pyetcd.client.Client('{etcd.url}').register('a', '')\n"
-        "block.__enter__()\n"
-        "if not os.fork(): del block\n"
-        "else: os.wait()"
+        f"import os, pyetcd.client; pyetcd.client.Client('{etcd.url}').lock('a').__enter__()\n"
+        "if os.fork(): os.wait()"
     )
-    ran = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert "has ended" not in ran.stderr
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", code]
+    assert not subprocess.run(command, capture_output=True, check=True).stderr
 
 
 @pytest.mark.asyncio
@@ -327,8 +305,8 @@ def test_non_string_lock_names_keep_their_existing_keys(etcd: Server) -> None:
     client: Any = etcd.client
     with client.lock(42) as lock:
         assert lock.key.startswith("42/")
-    with pytest.warns(RuntimeWarning, match="is bytes"), client.lock(b"a") as lock:
-        assert lock.key.startswith("b'a'/")
+    with pytest.raises(TypeError, match="decode it"), client.lock(b"a"):
+        pass
 
 
 @pytest.mark.asyncio

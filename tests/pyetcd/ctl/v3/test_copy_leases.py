@@ -59,12 +59,20 @@ def test_team_can_still_renew_its_lease_after_the_administrator_copied_its_keys(
     assert ctl(f"--user=shop:secret lease keep-alive --once {lease:x}")[0] == 0
 
 
-def test_undo_deletes_the_copy_of_a_lock(etcd, ctl):
+def test_copy_of_a_folder_takes_no_lock(etcd, ctl):
+    etcd.client.put("app/a", "")
     with etcd.client.lock("app/job"):
-        _, _, err = ctl("cp --prefix app/ new/")
-        assert len(leases(etcd, "new/")) == 1
-        undo(err)
-        assert (len(leases(etcd, "app/")), leases(etcd, "new/")) == (1, {})
+        assert ctl("cp --prefix app/ new/")[0] == 0
+        assert leases(etcd, "new/") == {"a": 0}
+
+
+@pytest.mark.parametrize("command", ["cp --prefix app/ new/", "mv app/web new/web"])
+def test_plain_key_does_not_make_a_registration_permanent(etcd, ctl, command):
+    etcd.client.put("app/web", "copy")
+    with etcd.client.lease() as lease:
+        etcd.client.put("new/web", "address", lease=lease)
+        assert ctl(f"{command} --overwrite")[0] == 0
+        assert leases(etcd, "new/") == {"web": lease.id}
 
 
 @pytest.mark.parametrize("batch_keys", [1, 2, 4000])
@@ -103,11 +111,11 @@ def test_move_onto_a_leased_key_says_that_the_value_expires_with_it(etcd, ctl):
     assert ("the new values expire with it" in err, "new lease" in err) == (True, False)
 
 
-def test_move_of_one_key_takes_even_that_of_a_lock(etcd, ctl):
-    lease = etcd.client.lease_grant(600)
-    etcd.client.put(f"job/{lease:x}", "", lease=lease)
-    assert ctl(f"mv job/{lease:x} new/key")[0] == 0
-    assert [*leases(etcd, "")] == ["new/key"]
+@pytest.mark.parametrize("verb", ["cp", "mv"])
+def test_key_of_a_lock_is_refused_by_name_too(etcd, ctl, verb):
+    with etcd.client.lock("job") as lock:
+        assert "belongs to locks" in ctl(f"{verb} {lock.key} new/key")[2]
+        assert [*leases(etcd, "")] == [lock.key]
 
 
 @pytest.mark.slow

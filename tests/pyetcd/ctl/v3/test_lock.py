@@ -56,7 +56,7 @@ def job(
 
     Its children inherit stdout, so `communicate` returns only once all of them have exited.
     """
-    words = "lock", "--kill-on-loss", *flags, "job", "--", "sh", "-c", script
+    words = "lock", *flags, "job", "--", "sh", "-c", script
     with ctl(endpoints, *words, setup=setup) as lock:
         assert next_line(lock) == "ready"
         yield lock
@@ -217,13 +217,79 @@ def test_watch_fails_over_from_a_hung_member(etcd: Server):
         assert [next_line(watch) for _ in range(3)] == ["PUT", "k", "2"]
 
 
-def test_observer_of_an_election_reports_a_hung_member(etcd: Server):
+def test_observer_of_an_election_outlasts_an_outage_and_a_compaction(etcd: Server):
     link = etcd.link()
     with ctl(link.url, "elect", "--listen", "e") as observer:
-        etcd.client.put("e/1", "")
-        assert next_line(observer) == "e/1"
-        link.cut()
-        assert b"observer lost" in observer.communicate(timeout=WAIT_SECONDS)[1]
+        etcd.client.put("e/1", "a")
+        assert [next_line(observer), next_line(observer)] == ["e/1", "a"]
+        link.crash()
+        etcd.client.delete("e/1")
+        etcd.client.put("e/2", "b")
+        etcd.client.compact(etcd.client.put("other", ""))
+        link.heal()
+        assert next_line(observer) == "e/2"
+
+
+def test_program_can_prompt_in_a_terminal_and_gets_ctrl_c(etcd: Server):
+    def expect(text: bytes) -> None:
+        seen = b""
+        while text not in seen:
+            assert select.select([terminal], [], [], WAIT_SECONDS)[0], seen
+            seen += os.read(terminal, 1000)
+
+    script = "trap 'exit 7' INT; read word </dev/tty; echo got $word; while :; do sleep 0.1; done"
+    command = [
+        sys.executable,
+        "-c",
+        f"import os; os.login_tty(0){PROGRAM}",
+        "--endpoints",
+        etcd.url,
+    ]
+    terminal, device = os.openpty()
+    with subprocess.Popen(
+        [*command, "lock", "job", "--", "sh", "-c", script], stdin=device
+    ) as lock:
+        try:
+            os.write(terminal, b"secret\n")
+            expect(b"got secret")
+            os.write(terminal, b"\x03")
+            assert lock.wait(WAIT_SECONDS) == 7
+        finally:
+            lock.kill()
+            os.close(terminal)
+            os.close(device)
+    assert etcd.client.leader("job") is None
+
+
+@pytest.mark.parametrize("has_proc", [True, False])
+def test_program_without_its_own_session_is_killed_with_its_children(monkeypatch, has_proc):
+    command = ["sh", "-c", "sh -c 'echo ready; exec sleep 99'; echo next"]
+    with (
+        subprocess.Popen(command, stdout=subprocess.PIPE) as program,
+        monkeypatch.context() as patch,
+    ):
+        assert next_line(program) == "ready"
+        patch.setattr(os.path, "exists", lambda _: has_proc)
+        Job("ETCD_LOCK_KEY=unused", program.pid).kill()
+        assert program.communicate(timeout=WAIT_SECONDS)[0] == b""
+
+
+@pytest.mark.parametrize("words", ["lock --no-kill-on-loss job", "watch k --rev=1"])
+def test_program_gets_sigterm_and_inherited_files_but_no_locale(etcd: Server, words: str):
+    etcd.client.put("k", "")
+    script = (
+        "trap 'echo stopping >&3; exit' TERM; sleep 0.5; echo \"locale:$LC_CTYPE\" >&3;"
+        " for i in $(seq 300); do sleep 0.1; done"
+    )
+    command = ["sh", "-c", 'exec "$@" 3>&1 >/dev/null', "sh", sys.executable, "-c", PROGRAM]
+    command += ["--endpoints", etcd.url, *words.split(), "--", "sh", "-c", script]
+    environment = {name: os.environ[name] for name in os.environ if not re.match("LC_|LANG", name)}
+    with subprocess.Popen(command, stdout=subprocess.PIPE, bufsize=0, env=environment) as process:
+        try:
+            assert next_line(process) == "locale:"
+        finally:
+            process.terminate()
+        assert next_line(process) == "stopping"
 
 
 def test_keep_alive_resumes_a_lease_that_has_outlived_its_pause(etcd: Server):
@@ -243,7 +309,7 @@ def test_keep_alive_fails_over_from_a_hung_member_and_reports_the_loss_of_the_le
         words = "lease", "keep-alive", f"{kept.id:x}"
         with (
             ctl(f"{link.url},{etcd.url}", *words) as both,
-            ctl(link.url, "--command-timeout=2s", *words) as only,
+            ctl(link.url, "--command-timeout=5m", *words) as only,
         ):
             assert next_line(both) == next_line(only)
             link.cut()

@@ -69,7 +69,9 @@ def test_lock_outlasts_signals_and_its_loss_is_an_error(etcd, ctl, monkeypatch, 
 
     monkeypatch.setattr(lock, "run_program", program)
     for numbers, code in (([], 0), (SIGNALS, 0), ([], 7), (SIGNALS, -9)):
-        assert ctl("lock job program") == {0: bool(loss), 7: 7, -9: 255}[code], numbers
+        assert ctl("lock --no-kill-on-loss job program") == {0: bool(loss), 7: 7, -9: 255}[code], (
+            numbers
+        )
         assert ("job was lost" in capsys.readouterr().err) == bool(loss)
         assert etcd.client.leader("job") is None
 
@@ -119,9 +121,13 @@ def test_program_gets_its_fencing_token_under_a_lease_with_the_ttl(etcd, ctl, mo
     monkeypatch.setattr(lock, "run_program", program)
     monkeypatch.setattr(lock, "run_supervised", supervised)
     ttls = {"": 60, "--ttl=0": 60, "--ttl=30": 30, "--ttl=90": 90}
-    for ttl, kill, other in product(ttls, ("", "--kill-on-loss"), ("", "--once-for=1 --wait=1m")):
+    for ttl, kill, other in product(
+        ttls, ("", "--no-kill-on-loss"), ("", "--once-for=1 --wait=1m")
+    ):
         code = ctl(f"lock {ttl} {kill} {other} job a", hangup=signal.SIG_IGN)
-        assert code == ttls[ttl] + 100 * bool(kill)
+        assert code == ttls[ttl] + 100 * (not kill)
+    for flags, code in ([], 60), (["--kill-on-loss"], 160), (["--kill-on-loss=false"], 60):
+        assert run(["--endpoints", etcd.url, "lock", *flags, "job", "a"], "etcdctl") == code
 
 
 @pytest.mark.parametrize(
@@ -200,7 +206,7 @@ def test_observer_reports_each_oldest_candidate_of_its_own_election(etcd, ctl, m
     assert (ctl("elect --listen job"), leaders) == (0, expected)
 
 
-@pytest.mark.parametrize("flags", [[], ["--kill-on-loss"]])
+@pytest.mark.parametrize("flags", [[], ["--no-kill-on-loss"]])
 def test_environment_reaches_neither_the_token_nor_the_watchdog(etcd, monkeypatch, capfd, flags):
     monkeypatch.setenv("ETCD_LOCK_REV", "of an outer lock")
     monkeypatch.setenv("PYTHONHOME", "/missing")

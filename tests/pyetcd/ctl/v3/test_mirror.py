@@ -214,12 +214,12 @@ def wait_for_key(server: Server, key: str) -> None:
 
 
 @pytest.mark.slow
-def test_running_mirror_copies_a_lock_while_it_is_held(source, destination) -> None:
+def test_running_mirror_leaves_out_locks(source, destination) -> None:
     with following(source, destination):
-        with source.client.lock("job") as lock:
+        with source.client.lock("job"):
             fill(source, "held")
             wait_for_key(destination, "held")
-            assert [*contents(destination, "job/")] == [lock.key]
+            assert contents(destination, "job/") == {}
         fill(source, "released")
         wait_for_key(destination, "released")
         assert contents(destination, "job/") == {}

@@ -7,6 +7,7 @@ import termios
 
 import pytest
 
+from pyetcd.ctl.main import run
 from pyetcd.ctl.v3.output import quoted, show_table
 
 
@@ -46,3 +47,17 @@ def test_table_that_is_too_wide_for_the_terminal_is_transposed(columns: int, exp
     os.close(terminal)
     os.close(screen)
     assert printed.startswith(expected)
+
+
+@pytest.mark.parametrize("form", ["simple", "fields"])
+def test_short_response_is_one_write_so_that_a_script_can_read_one_line(etcd, monkeypatch, form):
+    etcd.client.put("key", "value")
+    writes: list[str] = []
+    monkeypatch.setattr("click.echo", writes.append)
+    assert run(["--endpoints", etcd.url, "-w", form, "get", "key"]) == 0
+    assert ["key" in text and "value" in text for text in writes] == [True]
+
+
+def test_version_under_the_name_etcdctl_has_one_line_like_that_of_etcdctl(capsys):
+    assert run(["version"], "etcdctl") == 0
+    assert capsys.readouterr().out.count("etcdctl version") == 1

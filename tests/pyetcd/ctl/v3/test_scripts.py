@@ -109,7 +109,7 @@ def test_lock_that_was_deleted_while_its_program_ran_is_reported(
             return code
 
         monkeypatch.setattr("pyetcd.ctl.v3.lock.run_program", delete_lock)
-        assert run(["--endpoints", etcd.url, "lock", "job", "--", "program"]) == reported
+        assert run(["--endpoints", etcd.url, "lock", "job", "--", "program"], "etcdctl") == reported
         assert "job was lost" in capsys.readouterr().err
 
 

@@ -1,4 +1,4 @@
-"""What `lock --kill-on-loss` tells its watchdog, in virtual time and without any real process."""
+"""What `lock` tells its watchdog, in virtual time and without any real process."""
 
 import asyncio
 import signal
@@ -17,7 +17,7 @@ VARIABLE, PID = "ETCD_LOCK_KEY=job/1", 10
 class Supervised:
     """A program whose lease expires at the time 100."""
 
-    async def start(self, monkeypatch, ttl=60):
+    async def start(self, monkeypatch, ttl=60, *, in_terminal=False):
         loop, self.system, self.handlers = asyncio.get_running_loop(), MagicMock(), {}
         self.system.Watchdog.return_value.__enter__.return_value = self.system.guard
         self.system.Job.return_value = self.system.job
@@ -27,10 +27,14 @@ class Supervised:
         monkeypatch.setattr(supervision, "subprocess", self.system)
         monkeypatch.setattr(supervision, "time", SimpleNamespace(monotonic=lambda: 50))
         monkeypatch.setattr(watchdog, "Job", self.system.Job)
-        monkeypatch.setattr(loop, "run_in_executor", lambda _executor, _wait: self.exited)
+        monkeypatch.setattr(supervision, "exit_of", lambda _: self.exited)
+        monkeypatch.setattr(supervision, "is_in_foreground", lambda: in_terminal)
         monkeypatch.setattr(loop, "add_signal_handler", self._add_handler)
         lease = SimpleNamespace(id=1, ttl_seconds=ttl, _renewal=self.renewal)
-        lock, forwarded = SimpleNamespace(key="job/1", lease=lease), [signal.SIGINT, signal.SIGHUP]
+        lock, forwarded = (
+            SimpleNamespace(key="job/1", lease=lease, is_held=False),
+            [signal.SIGINT, signal.SIGHUP, signal.SIGTERM],
+        )
         self.task = asyncio.create_task(supervision.run_supervised(["job"], {}, lock, forwarded))
         return await self.calls()
 
@@ -51,7 +55,7 @@ async def test_watchdog_starts_first_and_learns_of_each_renewal(monkeypatch, ttl
     program = Supervised()
     assert await program.start(monkeypatch, ttl) == [
         call.Watchdog(VARIABLE, 99.9 - grace, 99.9),
-        call.Popen(["job"], start_new_session=True, env=ANY, stdin=ANY),
+        call.Popen(["job"], start_new_session=True, env=ANY, stdin=ANY, close_fds=False),
         call.guard.tell(PID),
         call.Job(VARIABLE, PID),
     ]
@@ -86,3 +90,24 @@ async def test_program_that_the_watchdog_has_terminated_never_succeeds(monkeypat
     with pytest.raises(LeaseLost):
         await program.task
     assert "the lock is lost" in capsys.readouterr().err
+
+
+@virtual
+async def test_signals_of_a_shared_terminal_are_not_sent_twice(monkeypatch):
+    await (program := Supervised()).start(monkeypatch, in_terminal=True)
+    assert signal.SIGTSTP not in program.handlers
+    for number in (signal.SIGINT, signal.SIGTERM):
+        program.handlers[number]()
+    assert await program.calls() == [call.job.signal_all(signal.SIGTERM)]
+    program.exited.set_result(0)
+    assert await program.task == 0
+
+
+@virtual
+async def test_loss_kills_the_process_tree_on_windows(monkeypatch):
+    monkeypatch.setattr(supervision, "sys", SimpleNamespace(platform="win32"))
+    await (program := Supervised()).start(monkeypatch)
+    program.task.cancel()
+    command = ["taskkill", "/f", "/t", "/pid", str(PID)]
+    assert await program.calls() == [call.run(command, capture_output=True, check=False)]
+    assert program.task.cancelled()

@@ -1,4 +1,4 @@
-"""Whom the watchdog of `lock --kill-on-loss` signals and when, on a simulated machine."""
+"""Whom the watchdog of `lock` signals and when, on a simulated machine."""
 
 import io
 import os

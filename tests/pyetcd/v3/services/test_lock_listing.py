@@ -83,7 +83,8 @@ def test_older_keys_that_block_a_lock_are_listed_with_its_candidates():
         "read-a:holds read-a-1:holds a:waits read-a-2:waits",
         "a:holds read-a:waits",
         "slots2-a:holds slots2-a-1:holds slots2-a-2:waits",
-        "other:blocks slots2-a:holds slots2-a-1:waits",
+        "other:blocks slots2-a:waits slots2-a-1:waits",
+        "a:holds slots2-a:waits",
         "b:blocks b-a:blocks write-a:blocks a-x:blocks part/a:blocks read-a:waits",
     ],
 )

@@ -7,9 +7,17 @@ import httpx
 from pyetcd.client import Client
 
 client = Client.from_environment()
-hosts = client.settings(
-    "app/hosts/", lambda keys: set(keys.values()), cache_file="~/.cache/app-hosts.json"
-)
+known: set[str] = set()
+
+
+def addresses(keys: dict[str, str]) -> set[str]:
+    """Keep the last addresses while none is listed, as when all workers are being replaced."""
+    global known
+    known = set(keys.values()) or known
+    return known
+
+
+hosts = client.settings("app/hosts/", addresses, cache_file="~/.cache/app-hosts.json")
 http = httpx.Client(timeout=httpx.Timeout(30, connect=2))
 
 

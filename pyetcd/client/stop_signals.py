@@ -49,6 +49,11 @@ class StopSignals:
         finally:
             self.release()
 
+    @property
+    def is_installed(self) -> bool:
+        """Whether SIGTERM reaches this object, which it does not if a server has taken it since."""
+        return signal.getsignal(signal.SIGTERM) == self._handle
+
     def notify(self, on_arrival: Callable[[], object]) -> None:
         """Call `on_arrival` when a signal arrives or has arrived. It runs in a signal handler."""
         self._on_arrival = on_arrival

@@ -42,9 +42,34 @@ pytestmark = pytest.mark.timeout(600)
 
 
 def test_page_quotes_the_recipes():
-    start, caller = (block.text for block in blocks(PAGE))
+    start, caller, serve = (block.text for block in blocks(PAGE))
     assert (RECIPES / "cluster.py").read_text().endswith(start)
     assert (RECIPES / "caller.py").read_text() == caller
+    assert serve in (RECIPES / "aiohttp_app.py").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server", ["aiohttp_app", "uvicorn --port={} asgi:application"])
+def test_asyncio_server_leaves_the_list_while_it_still_serves(etcd, server, tmp_path):
+    shutil.copytree(RECIPES, tmp_path, dirs_exist_ok=True)
+    etcd.client.put("app/config/greeting", "Hello")
+    address = f"127.0.0.1:{(port := free_port())}"
+    variables = os.environ | {"ADDRESS": address, "HOME": str(tmp_path)}
+    command = [sys.executable, "-m", *server.format(port).split()]
+    with (
+        etcd.client.watch_prefix("app/hosts/", wait_seconds=SECONDS) as events,
+        subprocess.Popen(command, cwd=tmp_path, env=variables) as process,
+    ):
+        try:
+            next(events)
+            with urlopen(f"http://{address}/", timeout=SECONDS) as response:
+                assert b"Hello" in response.read()
+            process.terminate()
+            assert next(events).is_deletion
+            socket.create_connection(("127.0.0.1", port), SECONDS).close()
+            assert process.wait(SECONDS) in (0, -signal.SIGTERM)
+        finally:
+            process.kill()
 
 
 class System:
@@ -202,4 +227,4 @@ def test_no_call_fails_and_the_job_keeps_its_schedule(cluster, server, workers, 
         assert set(system.lines("calls")) == {"Hello"}
         runs = [[*map(float, line.split()[:2])] for line in system.lines("runs")]
         assert min(later[1] - earlier[0] for earlier, later in pairwise(runs)) >= INTERVAL_SECONDS
-        assert not re.findall("Traceback|denied|has ended", "".join(system.lines("log")))
+        assert not re.findall("Traceback|denied", "".join(system.lines("log")))

@@ -33,7 +33,7 @@ pytestmark = pytest.mark.timeout(400)
 def test_page_quotes_the_recipes() -> None:
     files = [path.read_text() for path in RECIPES.glob("*.*")]
     quotes = [block.text for block in blocks(manual_page("web-applications.md"))]
-    assert [any(quote in file for file in files) for quote in quotes] == [True] * 3
+    assert [any(quote in file for file in files) for quote in quotes] == [True] * 4
 
 
 @pytest.mark.slow

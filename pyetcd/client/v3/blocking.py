@@ -146,7 +146,9 @@ class Client(BlockingAdmin):
         `value` of the returned object. If it raises an exception, the previous value stays.
 
         With `nested=True`, it receives the dictionaries and lists that `pyetcdctl import` has
-        flattened into those keys, and the values `null`, `[]` and `{}` as in JSON.
+        flattened into those keys, and the values `null`, `[]` and `{}` as in JSON. `parse`
+        then cannot be `dict`, and the deletion of all keys is rejected. A result whose `bool` field
+        holds a string is always rejected.
 
         With `report=True`, each process tells `pyetcdctl import --wait` and the web UI which
         revision it uses, and what it has rejected. For the prefix `app/config/`, it keeps one key
@@ -175,7 +177,8 @@ class Client(BlockingAdmin):
 
         The block installs handlers for SIGTERM and SIGINT, so enter it in the main thread, after
         the server has installed its own. The server gets such a signal a second after the key has
-        been deleted, or after about three seconds if the cluster does not respond.
+        been deleted, or after about three seconds if the cluster does not respond. In any case,
+        the key is deleted within a second of the port closing, and returns if the port does.
 
         Raises ValueError if the address is invalid.
         """

@@ -545,7 +545,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
 
         The block installs handlers for SIGTERM and SIGINT, so enter it in the main thread, after
         the server has installed its own. The server gets such a signal a second after the key has
-        been deleted, or after about three seconds if the cluster does not respond.
+        been deleted, or after about three seconds if the cluster does not respond. In any case,
+        the key is deleted within a second of the port closing, and returns if the port does.
 
         Raises ValueError if the address is invalid.
         """

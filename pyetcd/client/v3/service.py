@@ -6,10 +6,13 @@ import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from functools import partial
+from ipaddress import ip_address
 from typing import Final
 from urllib.parse import urlsplit
 
+from pyetcd.base.parsers.urls import is_unix
 from pyetcd.client.errors import Closed
+from pyetcd.client.listeners import listening_sockets
 from pyetcd.client.stop_signals import StopSignals
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.gateway import GatewayClient
@@ -24,6 +27,9 @@ _FIRST_PAUSE_SECONDS: Final = 0.05
 _LAST_PAUSE_SECONDS: Final = 1.0
 _PATIENCE_SECONDS: Final = 5.0
 _CONNECT_SECONDS: Final = 2.0
+_TIMED_OUT: Final = "timed out"
+# How often a listed server's socket is looked up
+_CHECK_SECONDS: Final = 0.4
 # How long a stop waits for the deletion of the key, and then for the callers to learn of it
 _DELETE_SECONDS: Final = 3.0
 _LINGER_SECONDS: Final = 1.0
@@ -47,6 +53,12 @@ class Service:
         ttl_seconds = counted("ttl_seconds", ttl_seconds)
         if gateway.background.is_closing:
             raise Closed
+        if _is_local(f"http://{address}") and not any(map(_is_local, gateway._endpoints.urls)):
+            log.warning(
+                "%s is a loopback address, so callers on other machines would call themselves;"
+                " register the address at which they reach this server",
+                address,
+            )
         self._register = partial(
             Registration, gateway, registry, self._key, address, ttl_seconds, is_required=False
         )
@@ -71,17 +83,22 @@ class Service:
             await asyncio.wait([task])
 
     async def _run(self, cancel_on_close: Callable[[asyncio.Task[None]], None]) -> None:
-        await first_of(self._wait_until_accepting(), self._wait_until_stopping())
-        if self._stopping.is_set():
-            return
+        while not self._stopping.is_set():
+            await first_of(self._wait_until_accepting(), self._wait_until_stopping())
+            if not self._stopping.is_set():
+                await self._list_while_open(cancel_on_close)
+
+    async def _list_while_open(self, cancel_on_close: Callable[[asyncio.Task[None]], None]) -> None:
         if not self._signals.is_in_main_thread:
-            text = "%s will stay registered after SIGTERM; register it in the main thread"
+            text = (
+                "%s cannot leave the list before its server stops; register it in the main thread"
+            )
             log.warning(text, self._key)
         registration = self._register()
         registration.retry_all_errors()
         cancel_on_close(registration.task)
         try:
-            await self._stopping.wait()
+            await first_of(self._wait_until_closed(), self._wait_until_stopping())
         except asyncio.CancelledError:
             log.warning(CLIENT_CLOSED, self._key)
             raise
@@ -96,6 +113,22 @@ class Service:
 
     async def _wait_until_stopping(self) -> None:
         await self._stopping.wait()
+
+    async def _wait_until_closed(self) -> None:
+        """Return once the port rejects connections. A timeout only means that it is busy."""
+        while True:
+            sockets = listening_sockets()
+            if (reason := await self._try_to_connect()) not in ("", _TIMED_OUT):
+                text = "%s was listed until its port closed, so calls may have failed: %s"
+                log.warning(text, self._key, reason)
+                return
+            # Behind a container's port mapping, the server listens on another port.
+            watched = {socket for socket in sockets if socket[0] == self._port} or sockets
+            is_open = True
+            while is_open:
+                await asyncio.sleep(_CHECK_SECONDS)
+                # Where sockets cannot be looked up, connect unless a signal will announce the stop.
+                is_open = watched <= listening_sockets() if watched else self._signals.is_installed
 
     async def _wait_until_accepting(self) -> None:
         loop = asyncio.get_running_loop()
@@ -114,9 +147,18 @@ class Service:
             async with asyncio.timeout(_CONNECT_SECONDS):
                 transport, _ = await connect(asyncio.Protocol, self._host, self._port)
         except OSError as error:
-            return str(error) or "timed out"
+            return str(error) or _TIMED_OUT
         transport.close()
         return ""
+
+
+def _is_local(url: str) -> bool:
+    if is_unix(url):
+        return True
+    host = urlsplit(url).hostname or ""
+    with suppress(ValueError):
+        return ip_address(host).is_loopback
+    return host == "localhost"
 
 
 def _split(address: str) -> tuple[str, int]:

@@ -45,6 +45,7 @@ class Worker:
 
     def __init__(self, site, monkeypatch):
         async def try_to_connect(_):
+            self.probes += 1
             return "" if self.is_accepting else "connection refused"
 
         async def serve():
@@ -56,6 +57,8 @@ class Worker:
                 await self.exit.wait()
 
         monkeypatch.setattr(service.Service, "_try_to_connect", try_to_connect)
+        monkeypatch.setattr(service, "listening_sockets", lambda: {*self.sockets})
+        self.probes, self.sockets = 0, {(8000, b"1"), (22, b"2")}
         self.site, self.is_accepting, self.exit = site, False, asyncio.Event()
         self.program, self._observer = site.program(), site.program()
         self.task = self.program.loop.create_task(serve())
@@ -123,6 +126,27 @@ def test_server_that_was_never_listed_gets_the_signal_at_once(site, worker, rece
     assert not worker.listed()
 
 
+@pytest.mark.parametrize("sockets", [{(8000, b"1")}, {(80, b"1")}, set()])
+def test_closed_port_leaves_the_list_whoever_has_the_handlers(site, worker, caplog, sockets):
+    worker.sockets = sockets
+    worker.accept()
+    site.run(1)
+    probes = worker.probes
+    site.run(5)
+    assert worker.probes == probes
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    site.run(5)
+    assert (worker.probes == probes) == bool(sockets)
+    for _ in range(2):
+        assert worker.listed()
+        worker.is_accepting, worker.sockets = False, set()
+        site.run(0.8)
+        assert not worker.listed()
+        worker.sockets = sockets
+        worker.accept()
+    assert "until its port closed" in caplog.text
+
+
 def test_exit_without_a_signal_does_not_linger(site, worker, received):
     worker.accept()
     worker.exit.set()
@@ -167,6 +191,25 @@ def test_handlers_exist_only_during_the_block_and_only_on_request(etcd, received
             wait_for(lambda: etcd.client.count_prefix("web/"))
     assert [*map(signal.getsignal, SIGNALS)] == handlers
     assert not etcd.client.count_prefix("web/")
+
+
+@pytest.mark.slow
+def test_real_port_that_closes_leaves_the_list(etcd, caplog):
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        etcd.client.register_service("web/", f"127.0.0.1:{server.getsockname()[1]}"),
+    ):
+        wait_for(lambda: etcd.client.count_prefix("web/"))
+        server.close()
+        wait_for(lambda: not etcd.client.count_prefix("web/"))
+    assert "is a loopback address" not in caplog.text
+
+
+@pytest.mark.slow
+def test_loopback_address_in_a_remote_cluster_is_reported(etcd, address, caplog, monkeypatch):
+    monkeypatch.setattr(service, "_is_local", lambda url: url == f"http://{address}")
+    with etcd.client.register_service("web/", address):
+        assert "is a loopback address" in caplog.text
 
 
 @pytest.mark.slow
@@ -278,3 +321,8 @@ def test_invalid_address_is_rejected(wrong):
 
 def test_ipv6_address_is_accepted():
     assert service._split("[::1]:80") == ("::1", 80)
+
+
+def test_loopback_hosts_are_recognized_with_or_without_a_port():
+    local = ["http://127.0.0.2:80", "https://localhost", "http://[::1]:80", "unix:///run/etcd"]
+    assert [*filter(service._is_local, [*local, "https://etcd", "http://10.0.0.1:80"])] == local

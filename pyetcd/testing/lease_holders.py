@@ -1,10 +1,11 @@
-"""Records the `ClientLink` through which each lease was last granted or renewed."""
+"""Records the `ClientLink` through which each lease is kept alive."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Literal, cast
 
+from pyetcd.client.v3.lease import is_id_of_kept_lease
 from pyetcd.testing.taps import InterceptedCall, tap_stream
 from pyetcd.v3.transport.call import Call, Methods, UnaryMethod
 
@@ -48,14 +49,14 @@ class LeaseHolders:
         self._holders.clear()
 
     def wrap(self, member: str, methods: Methods) -> Methods:
-        """Wrap a member's methods so that each grant or renewal records its link."""
+        """Wrap a member's methods to record the link of each renewal, or of a promise to renew."""
         grant_lease = cast("UnaryMethod", methods["Lease.LeaseGrant"])
 
         def link_of(call: Call) -> LinkStatus | None:
             return self._connections.get((member, call.remote_address.rpartition(":")[2]))
 
         def grant(request: Any, call: Call) -> None:
-            link = link_of(call)
+            link = link_of(call) if is_id_of_kept_lease(request.ID) else None
 
             def answer(granted: Any) -> None:
                 self._record(granted.ID, link)

@@ -31,6 +31,12 @@ log = logging.getLogger(__name__)
 
 DEFAULT_TTL_SECONDS: Final = 10
 
+# The first bits of an ID say whether the client is going to keep the lease alive, which a test's
+# server must know before the first renewal.
+_UNKEPT: Final = 1
+_KEPT: Final = 2
+_RANDOM_BITS: Final = 61
+
 # The leases that this process is keeping alive, and their event loops
 _kept: Final[dict[Lease, asyncio.AbstractEventLoop]] = {}
 
@@ -45,10 +51,10 @@ class Lease:
         ttl_seconds: The TTL that the server granted, which may exceed the requested one.
     """
 
-    def __init__(self, gateway: GatewayClient, ttl_seconds: int) -> None:
+    def __init__(self, gateway: GatewayClient, ttl_seconds: int, *, is_kept: bool = False) -> None:
         # The client chooses the ID so that the grant can be retried. With `random` instead of
         # `secrets`, programs with the same seed would pick the same IDs and so share their locks.
-        self.id = secrets.randbits(62) + 1
+        self.id = secrets.randbits(_RANDOM_BITS) | (_KEPT if is_kept else _UNKEPT) << _RANDOM_BITS
         # The requested TTL. `grant` may increase it, because the server enforces a minimum.
         self.ttl_seconds = counted("ttl_seconds", ttl_seconds)
         # True if a cleanup did not finish while its caller waited, so that keys may linger
@@ -207,6 +213,11 @@ async def keep_alive(
     return response.TTL
 
 
+def is_id_of_kept_lease(lease_id: int) -> bool:
+    """Return whether a client asks for this ID for a lease that it renews in the background."""
+    return lease_id >> _RANDOM_BITS == _KEPT
+
+
 async def create(gateway: GatewayClient, ttl_seconds: int) -> Lease:
     """Grant a lease, and return it with at least half of its TTL left if the cluster allows."""
     lease = await _grant_fresh(gateway, ttl_seconds)
@@ -218,7 +229,7 @@ async def create(gateway: GatewayClient, ttl_seconds: int) -> Lease:
 
 
 async def _grant_fresh(gateway: GatewayClient, ttl_seconds: int) -> Lease:
-    lease = Lease(gateway, ttl_seconds)
+    lease = Lease(gateway, ttl_seconds, is_kept=True)
     await lease.grant()
     await lease._make_fresh()
     return lease

@@ -42,7 +42,8 @@ def our_client(link: ClientLink, key: str) -> Iterator[None]:
 def grpc_client(link: ClientLink, key: str) -> Iterator[None]:
     async def register() -> aetcd.Client:
         client = aetcd.Client(link.host, link.port)
-        await client.put(key.encode(), b"", await client.lease(30))
+        await client.put(key.encode(), b"", lease := await client.lease(30))
+        call(link.url, "lease/keepalive", ID=lease.id)
         return client
 
     with closing(asyncio.new_event_loop()) as loop:
@@ -55,7 +56,8 @@ def grpc_client(link: ClientLink, key: str) -> Iterator[None]:
 def json_client(link: ClientLink, key: str) -> Iterator[None]:
     client = etcd3gw.client(link.host, link.port)
     with client.session:
-        client.put(key, "", client.lease(30))
+        client.put(key, "", lease := client.lease(30))
+        lease.refresh()
         yield
 
 
@@ -104,6 +106,18 @@ def test_failed_worker_disappears_and_the_healthy_one_stays(
         link.heal()
 
 
+@pytest.mark.slow
+def test_leases_that_nobody_renews_expire_behind_a_connected_link(etcd: Server) -> None:
+    link, runs = etcd.link(), []
+    with Client(link.url) as client, client.run_every("job", 300, runs.append):
+        wait_for(lambda: runs)
+        client.put("token", "", ttl_seconds=100)
+        client.put("other", "", lease=int(call(link.url, "lease/grant", TTL=100)["ID"]))
+        etcd.advance(310, keep_alive=True)
+        assert not {"token", "other"} & {*keys(etcd)}
+        wait_for(lambda: len(runs) == 2)
+
+
 def test_lease_belongs_to_the_client_that_renewed_it_last(etcd: Server) -> None:
     supervisor, worker = etcd.link(), etcd.link()
     for key, granter, renewer in (
@@ -127,7 +141,8 @@ def test_shortest_lease_is_kept_alive_with_tls_and_users(monkeypatch: pytest.Mon
         tls = ssl.create_default_context(cafile=etcd.ca_file)
         client = Client(etcd.link().url, username="root", password="secret", tls=tls)
         with client:
-            client.put("k", "v", ttl_seconds=1)
+            client.put("k", "v", lease=(lease := client.lease_grant(1)))
+            client.lease_renew(lease)
             etcd.advance(1500.5, keep_alive=True)
             assert keys(etcd) == ["k"]
 

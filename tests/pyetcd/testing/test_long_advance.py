@@ -21,6 +21,7 @@ def renewals(etcd: Server) -> float:
 def test_long_lease_is_not_renewed_every_second(etcd: Server) -> None:
     with Client(etcd.link().url) as client:
         lease = client.lease_grant(100)
+        client.lease_renew(lease)
         before = renewals(etcd)
         etcd.advance(1020, keep_alive=True)
         assert renewals(etcd) - before < 30
@@ -38,5 +39,7 @@ def test_shortest_lease_survives(
     stop_clock(monkeypatch)
     with Client(etcd.link().url) as client:
         leases = {client.lease_grant(1000), client.lease_grant(ttl_seconds)}
+        for lease in leases:
+            client.lease_renew(lease)
         etcd.advance(60.5, keep_alive=True)
         assert set(client.lease_list()) == leases

@@ -53,6 +53,8 @@ def _wrap(
 ) -> Any:
     kind = type(context)
     if isinstance(context, RenewingContext):
+        if context.server_name:
+            options["server_hostname"] = context.server_name
         context, kind = context.newest(), ssl.SSLContext
     with _lock.get(), ExitStack() as afterwards:
         if address.is_http2:

@@ -10,6 +10,8 @@ from pyetcd.client.errors import Symptom
 _UNKNOWN_AUTHORITY: Final = (18, 19, 20, 21)
 # The code for an expired certificate anywhere in the chain
 _EXPIRED: Final = 10
+# The codes for a certificate that lacks the host name or the IP address
+_MISMATCH: Final = (62, 64)
 
 
 def symptom_of(error: Exception, *, is_connected: bool) -> Symptom | None:
@@ -58,7 +60,11 @@ def untrusted(error: Exception) -> str:
     if getattr(error, "verify_code", 0) == _EXPIRED:
         advice = f"renew the server's certificate or its CA ({HOW_TO_RENEW_CLIENTS})"
         return f"certificate has expired; {advice}"
-    return getattr(error, "verify_message", "")
+    message: str = getattr(error, "verify_message", "")
+    if getattr(error, "verify_code", 0) in _MISMATCH:
+        advice = "a certificate with only a common name must be reissued with a subjectAltName"
+        return f"{message.removesuffix('.')}; {advice}"
+    return message
 
 
 def _has_own_expired(error: Exception) -> bool:

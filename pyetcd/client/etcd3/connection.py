@@ -5,8 +5,9 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Final, Self, TypeAlias
+from typing import Final, Self, TypeAlias, cast
 
+from pyetcd.base.certificates.clients import RenewingContext
 from pyetcd.base.system import real_time as time
 from pyetcd.client import Client, ClientError, Unavailable, tls_context
 from pyetcd.client.etcd3.exceptions import PreconditionFailedError, translate
@@ -38,7 +39,7 @@ class Connection:
         timeout: float | None = None,
         user: str | None = None,
         password: str | None = None,
-        grpc_options: object = None,
+        grpc_options: Iterable[tuple[str, object]] | None = None,
         *,
         reconnect_seconds: float | None = None,
     ) -> None:
@@ -47,7 +48,7 @@ class Connection:
         `host` may name several members, as a list or a comma-separated string. Each is a URL, a
         `HOST:PORT`, or a host that listens on `port`. `ca_cert` enables TLS, and `cert_cert` and
         `cert_key` add a client certificate. `timeout` is in seconds, and applies to each member
-        that a request tries. `grpc_options` is ignored.
+        that a request tries. Of `grpc_options`, only `grpc.ssl_target_name_override` applies.
 
         With `reconnect_seconds`, a watch or a wait for a lock raises ConnectionFailedError if it
         cannot resume within that time after losing its connection. With None, it keeps trying.
@@ -69,6 +70,8 @@ class Connection:
         if ca_cert or self.uses_secure_channel:
             ca, cert, key = (os.fspath(file or "") for file in (ca_cert, cert_cert, cert_key))
             tls = tls_context(ca_file=ca, cert_file=cert, key_file=key)
+            if name := dict(grpc_options or ()).get("grpc.ssl_target_name_override"):
+                cast("RenewingContext", tls).server_name = str(name)
         self._client = Client(
             urls,
             username=user or "",

@@ -421,3 +421,17 @@ def test_timeout_can_be_changed_between_calls(etcd: Server) -> None:
         assert client.get("k")[0] == b"v"
         healing.join()
         assert client._client._client._endpoints.timeout_seconds == 0
+
+
+@pytest.mark.slow
+def test_name_override_must_be_an_alternative_name_of_the_certificate(etcd_factory) -> None:
+    def get(name: str) -> object:
+        options = [("grpc.ssl_target_name_override", name)]
+        with etcd3.client(server.url, ca_cert=server.ca_file, grpc_options=options) as client:
+            return client.get("k")
+
+    server = etcd_factory(tls=True)
+    assert get("localhost") == (None, None)
+    with pytest.raises(exceptions.ConnectionFailedError) as failed:
+        get("server")  # Its common name
+    assert "only a common name" in str(failed.value.__cause__)

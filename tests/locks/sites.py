@@ -170,7 +170,7 @@ class SemaphoreProgram(V3Program):
         return self.client.semaphore(NAME, 2, **options)
 
     async def _live(self) -> None:
-        await self.client.put(f"{NAME}/first", "")
+        await self.client.put(f"{NAME}/slots2-first", "")
         await super()._live()
 
 

@@ -2,6 +2,9 @@
 
 from typing import TYPE_CHECKING
 
+import pytest
+
+from raft import InvalidRequest
 from raft.server.application import Runner
 from raft.testing import Cluster, virtual_time
 from tests.raft.server.applications import Counter
@@ -12,13 +15,13 @@ if TYPE_CHECKING:
     from raft import Context
 
 
-def test_optional_context_is_recognized_by_its_annotation(caplog):
+def test_optional_context_is_recognized_by_its_annotation():
     class Mistaken(Counter):
         def apply(self, command: bytes, place: Context | None = None):
             return place
 
-    Runner(Mistaken())
-    assert "its parameter place has a default value" in caplog.text
+    with pytest.raises(InvalidRequest, match="its parameter place has a default value"):
+        Runner(Mistaken())
 
 
 @virtual_time

@@ -117,8 +117,8 @@ def test_apply_receives_a_context_if_its_signature_requires_one(
         def apply(self, command: bytes, place: Context | None = None) -> object:  # type: ignore[override]
             return place
 
-    assert Runner(Mistaken()).apply(entry(), b"") is None
-    assert "its parameter place has a default value" in caplog.text
+    with pytest.raises(InvalidRequest, match="its parameter place has a default value"):
+        Runner(Mistaken())
 
 
 def test_invalid_commands_are_rejected_before_they_reach_the_log() -> None:

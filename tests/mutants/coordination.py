@@ -176,7 +176,7 @@ def admit_one_holder_too_many(blockers: Original, admission: Admission, listings
 def let_readers_overlook_writers(reads: Original, admission: Admission, *arguments: Any) -> Any:
     """A reader waits for the writers before it."""
     found = reads(admission, *arguments)
-    return found[1:] if len(found) > 1 else found
+    return found[1:] if len(found) == 2 else found
 
 
 @mutant(LOCKS)

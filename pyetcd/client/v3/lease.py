@@ -33,7 +33,6 @@ DEFAULT_TTL_SECONDS: Final = 10
 
 # The first bits of an ID say whether the client is going to keep the lease alive, which a test's
 # server must know before the first renewal.
-_UNKEPT: Final = 1
 _KEPT: Final = 2
 _RANDOM_BITS: Final = 61
 
@@ -54,7 +53,7 @@ class Lease:
     def __init__(self, gateway: GatewayClient, ttl_seconds: int, *, is_kept: bool = False) -> None:
         # The client chooses the ID so that the grant can be retried. With `random` instead of
         # `secrets`, programs with the same seed would pick the same IDs and so share their locks.
-        self.id = secrets.randbits(_RANDOM_BITS) | (_KEPT if is_kept else _UNKEPT) << _RANDOM_BITS
+        self.id = secrets.randbits(_RANDOM_BITS) + (_KEPT << _RANDOM_BITS if is_kept else 1)
         # The requested TTL. `grant` may increase it, because the server enforces a minimum.
         self.ttl_seconds = counted("ttl_seconds", ttl_seconds)
         # True if a cleanup did not finish while its caller waited, so that keys may linger

@@ -244,7 +244,7 @@ KINDS = {
     "lock": ({}, lambda older: not older),
     "campaign": ({}, lambda older: not older),
     "read_lock": ({}, lambda older: {*older} <= {"read-1"}),
-    "semaphore": ({"limit": 2}, lambda older: len(older) < 2),
+    "semaphore": ({"limit": 2}, lambda older: older in ([], ["slots2-z"])),
 }
 
 
@@ -258,7 +258,7 @@ def plain_scene():
 @pytest.mark.parametrize("kind", KINDS)
 def test_waiter_enters_as_soon_as_its_rule_allows_whichever_key_goes_first(plain_scene, kind):
     scene, (options, admits) = plain_scene, KINDS[kind]
-    for order in permutations(names := ("z", "read-1", "a")):
+    for order in permutations(names := ("slots2-z", "read-1", "a")):
         for name in (older := [*names]):
             scene.call("put", f"{NAME}/{name}", "")
         task, entered = scene.enter(kind, NAME, value="", ttl_seconds=1000, **options)
@@ -462,10 +462,10 @@ def test_block_never_runs_if_a_read_of_the_queue_is_rejected(scene, waits):
 def test_waiters_of_one_client_each_follow_their_own_semaphore_and_limit(plain_scene):
     scene = plain_scene
     for key in ("a/1", "a/2", "a/3", "b/1", "b/2"):
-        scene.call("put", key, "")
+        scene.call("put", key.replace("/", "/slots2-"), "")
     waiters = [scene.enter("semaphore", *slot)[1] for slot in (("a", 2), ("a", 4), ("b", 2))]
     for key, expected in (("a/1", [0, 1, 0]), ("b/2", [0, 1, 1]), ("a/3", [1, 1, 1])):
-        scene.call("delete", key)
+        scene.call("delete", key.replace("/", "/slots2-"))
         scene.site.run(0.1)
         assert [*map(len, waiters)] == expected
 

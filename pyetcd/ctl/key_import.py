@@ -38,7 +38,7 @@ _SHOWN_KEYS: Final = 5
 _SHOWN_STALE_KEYS: Final = 100
 
 
-@click.command("import", cls=GoCommand, params=snapshot_import.import_.params[:-1])
+@click.command("import", cls=GoCommand)
 @string("--prefix", text="folder to prepend to each name")
 @string("--strip-prefix", text="folder to remove from each name first")
 @switch(
@@ -159,6 +159,10 @@ def import_(
             await _confirm(cluster, before, wanted, applied, seconds)
 
     with_cluster(settings, action, limited=False)
+
+
+# The flags for etcd 0.4's snapshots come last in the help, because few users need them.
+import_.params += snapshot_import.import_.params[:-1]
 
 
 def _differing(wanted: list[KeyValue], stored: dict[bytes, KeyValue]) -> list[KeyValue]:

@@ -128,6 +128,7 @@ async def _write(
 ) -> Applied:
     revisions: list[int] = []
     done, has_undo, undo = 0, True, ""
+    total = sum(len(planned.puts) for planned in batches)
     try:
         for batch in batches:
             check_signals()
@@ -146,7 +147,8 @@ async def _write(
                 raise failure("another client has changed the keys in the meantime; try again")
             revisions.append(header_of(response).revision)
             done += len(batch.puts)
-            click.echo(f"{verb} {counted(len(batch.puts))}")
+            progress = f" ({done} of {total})" if len(batches) > 1 else ""
+            click.echo(f"{verb} {counted(len(batch.puts))}{progress}")
             if batch.pruned:
                 click.echo(f"deleted {counted(count_deleted(response))}")
             if batch.deletions and (revived := len(batch.puts) - count_deleted(response)):
@@ -157,7 +159,6 @@ async def _write(
         has_undo = await _has_undo(cluster, batches[0].targets()[0], revisions[0])
     finally:
         if revisions:
-            total = sum(len(planned.puts) for planned in batches)
             count = counted(total) if done == total else f"only {done} of {counted(total)}"
             click.echo(f"in total, {verb} {count} {where}", err=True)
             undo = _undo(cluster.settings, scopes, revisions) if has_undo else other_undo(revisions)

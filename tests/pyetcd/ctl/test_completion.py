@@ -38,6 +38,8 @@ def test_keys_are_completed_folder_by_folder(etcd: Server) -> None:
     assert proposed(*get, "") == ["/blobs/", "/config", "/many/", "/other/", "relative/"]
     assert proposed(*get, "/m") == ["/many/"]
     assert proposed("get", "--endpoints", etcd.url, "/many/") == ["/many/1", "/many/2/"]
+    for words in ["workers"], ["import", "file", "--prefix"]:
+        assert proposed(*get[:2], *words, "/m") == ["/many/"]
     assert proposed("get", "-w", "f") == ["fields"]
     assert proposed(*get[:2], "put", "relative/key", "/m") == []
 

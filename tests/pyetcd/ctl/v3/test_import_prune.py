@@ -169,7 +169,9 @@ def test_exit_code_reveals_drift_only_on_request(etcd, load, hosts, flags, statu
 def test_large_import_announces_its_total(load, capfd, monkeypatch, count):
     monkeypatch.setattr("pyetcd.ctl.v3.transactions.MAX_NESTED", 2)
     assert load(f"new: {[*range(count)]}") == 0
-    assert ("writing 5 keys in 3 transactions\n" in capfd.readouterr().err) == (count == 5)
+    output = capfd.readouterr()
+    assert ("writing 5 keys in 3 transactions\n" in output.err) == (count == 5)
+    assert output.out.endswith(" (5 of 5)\n") == (count == 5)
 
 
 def test_list_replaces_the_stored_list_in_one_revision(etcd, load, capfd):

@@ -65,6 +65,8 @@ class ExpirationQueue[T: (str, int)]:
             self._rebuild()
 
     def _rebuild(self) -> None:
+        # Free the old entries first, so that the new ones reuse their memory.
+        self._heap.clear()
         self._heap = [(moment, item) for item, moment in self._expirations.items()]
         heapify(self._heap)
 

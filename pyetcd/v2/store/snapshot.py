@@ -150,6 +150,9 @@ class Restorer:
         _require(set(map(type, created + deltas)) <= {int}, "an index is not an integer")
         _require(min(created, default=1) >= 1, "a node's created index is below 1")
         _require(min(deltas, default=0) >= 0, "a node changed before it was created")
+        # Share equal indexes, as do the directories that one write has created.
+        shared: dict[int, int] = {}
+        created = [shared.setdefault(index, index) for index in created]
         # If a node was never modified, use the same int object for both indexes to save memory.
         modified = [
             index if delta == 0 else index + delta
@@ -157,7 +160,7 @@ class Restorer:
         ]
         _require(max(modified, default=0) <= self.index, "a node's index exceeds the store's index")
         tree = self.tree
-        directory: str | None = None
+        directory = ""
         siblings: dict[str, KeyNode] = {}
         nodes = map(
             KeyNode, paths, values, created, modified, map(_expiration_of, expirations), strict=True
@@ -165,22 +168,22 @@ class Restorer:
         for path, node in zip(paths, nodes, strict=True):
             cut = path.rfind("/")
             # Most nodes have the same parent as the previous one.
-            if cut == -1 or path[:cut] != directory:
-                siblings = self._siblings(path, cut)
-                directory = path[:cut]
+            if cut == -1 or (path[:cut] or "/") != directory:
+                directory = self._parent_path(path, cut)
+                siblings = tree.children.setdefault(directory, {})
             if path in siblings or cut == len(path) - 1:
                 raise CorruptSnapshot("a path is duplicated or ends with a slash")
             siblings[path] = node
-            tree.add_size(directory or "/", node.size, node.overcounted_size)
+            tree.add_size(directory, node.size, node.overcounted_size)
             if node.expiration is not None:
                 tree.expirations.put(path, node.expiration.time)
 
-    def _siblings(self, path: str, cut: int) -> dict[str, KeyNode]:
-        """Return the dict that will hold `path`. `cut` is the position of the path's last slash."""
+    def _parent_path(self, path: str, cut: int) -> str:
+        """Return the parent's own string, which saves a copy. The last slash is at `cut`."""
         parent = self.tree.find(path[:cut] or "/") if path.startswith("/") else None
         if parent is None or parent.value is not None:
             raise CorruptSnapshot("a node has no parent directory")
-        return self.tree.children.setdefault(parent.path, {})
+        return parent.path
 
 
 def _columns(nodes: list[KeyNode]) -> tuple[list[Any], ...]:

@@ -1,5 +1,7 @@
 """The queue of expirations."""
 
+import tracemalloc
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -59,3 +61,18 @@ def test_queue_keeps_every_item_in_order_when_it_rebuilds_its_heap(step):
     for item in order:
         assert queue.first() == (expected[item], item)
         queue.put(item, None)
+
+
+def test_rebuilding_the_heap_needs_no_second_copy_of_it():
+    tracemalloc.start()
+    try:
+        queue = ExpirationQueue()
+        for item in range(8000):
+            queue.put(item, 1)
+        size = tracemalloc.get_traced_memory()[0]
+        tracemalloc.reset_peak()
+        queue.remove_all(range(1100))
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak < 1.1 * size

@@ -1,5 +1,7 @@
 """Snapshots of the store."""
 
+import tracemalloc
+
 import msgpack
 import pytest
 from hypothesis import given, settings
@@ -217,3 +219,19 @@ def test_snapshot_has_the_documented_format():
     assert len(events[1]) == 11
     assert events[1][8] is None
     assert end == ["end", 6]
+
+
+def test_restored_directories_take_no_more_memory_than_the_original_ones():
+    tracemalloc.start()
+    try:
+        store = Store()
+        for number in range(20):
+            store.set(f"/{number}" + "/directory" * 40, "", NOW)
+        original = tracemalloc.get_traced_memory()[0]
+        chunks = [*store.capture().encode()]
+        tracemalloc.clear_traces()
+        store = Store.restore(chunks)
+        restored = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert restored < 1.15 * original

@@ -75,6 +75,7 @@ class MemoryGuard:
         self._follow_limit()
         self._budget.listeners.insert(0, self._on_update)
         self._budget.periodic.append(self._on_timer)
+        self._budget.is_nearly_out_of_memory = self._is_nearly_out_of_memory
 
     def stop(self) -> None:
         self._initial.stop()
@@ -188,6 +189,9 @@ class MemoryGuard:
         backlog = min(backlog, 2 * self._plan.margin)
         copied = sum(state.copied_size for state in self._server.applier.states)
         return self._measure() - self._connections.used - backlog + copied
+
+    def _is_nearly_out_of_memory(self) -> bool:
+        return self._measure() > self._plan.limit - 2 * self._plan.margin
 
     def _data_size(self) -> int:
         return self._budget.size - self._overcounted

@@ -17,6 +17,7 @@ readers are asked to release it; see `pyetcd/server/memory/readers.py`.
 """
 
 import logging
+import math
 from functools import partial
 from typing import Final
 
@@ -41,6 +42,9 @@ _STEPS: Final = 100
 _MIN_REVISIONS: Final = 100
 # The number of changes examined per step (about 1 ms of work)
 _EXAMINED_CHANGES: Final[StepSize] = 2000
+# Keeping a version for a reader takes about 130 bytes that no budget counts. From this many on,
+# that can endanger the process.
+_MANY_KEPT: Final = 10_000
 
 
 class AutoCompaction:
@@ -60,9 +64,11 @@ class AutoCompaction:
         self._aged_revision = 0
         # The last compacted revision whose versions this member has freed
         self._freed_revision = 0
+        state.discards_at_once = True
 
     def start(self) -> None:
         """Check the history's size after each change, and its age every few seconds."""
+        self._state.discards_at_once = False
         self._budget.listeners.append(self._on_update)
         self._budget.periodic.append(self._check)
 
@@ -140,6 +146,8 @@ class AutoCompaction:
         store, budget = self._store, self._budget
         if store.can_discard:
             self._state.discard()
+            if len(store.pins.kept) > _MANY_KEPT and budget.is_nearly_out_of_memory():
+                store.pins.interrupt_largest(store.pinned_size // 2, math.inf)
             self._server.call_later(0.0, self._reclaim)
             return
         budget.update()

@@ -91,6 +91,7 @@ COMPILED = {
         "pyetcd/protocol/messages/rpc.py",
         "pyetcd/protocol/v3_errors.py",
         "pyetcd/v3/store/version.py",
+        "pyetcd/v3/store/bulk_deletion.py",
         "pyetcd/v3/store/keys.py",
         "pyetcd/v3/store/ranges.py",
         "pyetcd/v3/store/compare.py",

@@ -9,6 +9,8 @@ from typing import Final, NamedTuple
 
 from pyetcd.protocol.messages.rpc import TxnRequest
 from pyetcd.v3.machine.commands import Revert, Undo
+from pyetcd.v3.store.bulk_deletion import newest_of, read_changes, take_changes
+from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.snapshot import Decoder
 from pyetcd.v3.store.version import Version
 
@@ -51,7 +53,8 @@ class Trimmer:
         limit, history = self._limit, decoder.history
         if decoder.size <= min(limit.overwritten, limit.history, limit.total):
             return
-        self._size += sum(map(_added_size, history[self._measured :]))
+        for start in range(self._measured, len(history), PAGE_KEYS):
+            self._size += sum(map(_added_size, read_changes(history, start, start + PAGE_KEYS)))
         self._measured = len(history)
         room = min(limit.history, max(limit.total - (decoder.size - self._size), limit.least))
         overwritten = self._size - decoder.deleted_size
@@ -68,7 +71,7 @@ class Trimmer:
             self._size > size or self._size - decoder.deleted_size > overwritten
         ):
             while history[count].mod_revision == revision:
-                self._discard(decoder, history[count])
+                self._discard(decoder, take_changes(history, count, count + 1)[0])
                 count += 1
             self.revision = decoder.compact_revision = revision + 1
         del history[:count]
@@ -77,7 +80,7 @@ class Trimmer:
     def _discard(self, decoder: Decoder, version: Version) -> None:
         previous = decoder.deletions.discard(version)
         freed = 0 if previous is None else previous.size
-        if version.is_deletion and decoder.newest[version.key] is version:
+        if version.is_deletion and newest_of(decoder.newest, version.key) is version:
             del decoder.newest[version.key]
             freed += version.size
         if version.is_deletion or (previous is not None and previous.is_deletion):

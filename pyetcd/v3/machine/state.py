@@ -68,6 +68,8 @@ class V3State:
         self.commands = _COMMANDS
         # Limits the history of the next snapshot that is restored
         self.trimmer: Trimmer | None = None
+        # Set during a replay, where no client waits, and nothing else frees compacted versions
+        self.discards_at_once = False
 
     @property
     def revision(self) -> int:
@@ -124,6 +126,8 @@ class V3State:
                 self.revision_times.note_change(now, before, user)
             if store.is_discarding:
                 self.discard(store.change_count - changes)
+                while self.discards_at_once and store.can_discard:
+                    self.discard()
 
     def discard(self, added: int = 0) -> None:
         """Free one batch of compacted versions, plus `added` more to keep up with new writes.

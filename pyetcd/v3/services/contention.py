@@ -47,7 +47,7 @@ from pyetcd.v3.services.coroutines import ClientLeft, Resume, as_callback, until
 from pyetcd.v3.services.guard import Login
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.services.lease import LeaseService
-from pyetcd.v3.store import KeyChange, RangeWatcher
+from pyetcd.v3.store import KeyChanges, RangeWatcher
 from pyetcd.v3.transport.call import Call, UnaryMethod
 
 # The TTL in seconds of the lease granted to requests that specify no lease. etcd uses the same TTL.
@@ -199,7 +199,7 @@ class Contention:
     def _watch_for_deletion(self, key: bytes, call: Call, resume: Resume) -> Callable[[], None]:
         """Call `resume` when the key may have been deleted. Return a function to stop watching."""
 
-        def on_changes(revision: int, changes: list[KeyChange]) -> None:
+        def on_changes(revision: int, changes: KeyChanges) -> None:
             if any(change.is_deletion for change in changes):
                 resume()
 

@@ -15,7 +15,7 @@ from pyetcd.v3.services.contention import (
     replacement,
 )
 from pyetcd.v3.services.kv import KVService
-from pyetcd.v3.store import KeyChange, RangeWatcher
+from pyetcd.v3.store import KeyChanges, RangeWatcher
 from pyetcd.v3.transport.call import Call
 
 NO_LEADER_KEY: Final = (UNKNOWN, '"leader" field must be provided')
@@ -112,7 +112,7 @@ class _Observer:
             # Do this last, because `send` cancels the call if the client reads too slowly.
             self._call.send(api.LeaderResponse(self._kv.header(), found[0]))
 
-    def _on_changes(self, revision: int, changes: list[KeyChange]) -> None:
+    def _on_changes(self, revision: int, changes: KeyChanges) -> None:
         self._look_later()
 
     def _look_later(self) -> None:

@@ -25,13 +25,13 @@ from pyetcd.v3.services.pagination import whole_bytes
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.services.slow_readers import pin_events
 from pyetcd.v3.services.watch_events import Events, SharedResponses
-from pyetcd.v3.store import KeyChange, RangeWatcher
+from pyetcd.v3.store import KeyChanges, RangeWatcher
 from pyetcd.v3.store.resumption import MAX_REBUILT_EVENTS
 from pyetcd.v3.transport.call import Call
 
 # The number of past changes that a watch sends per step, and of keys that it examines
 HISTORY_LIMIT: Final[StepSize] = 250
-# The memory needed per change of a large revision, which is collected in full before it is sent
+# The memory reserved per change of a large revision, which is collected in full before it is sent
 _CHANGE_BYTES: Final = 100
 # The maximum number of watches served and bytes sent in one catch-up step
 WATCHES_PER_STEP: Final[StepSize] = 20
@@ -115,7 +115,7 @@ class Delivery:
     def send_large(
         self,
         watcher: RangeWatcher,
-        changes: list[KeyChange],
+        changes: KeyChanges,
         response: Parts,
         done: Callable[[], None],
     ) -> None:
@@ -128,7 +128,7 @@ class Delivery:
         elif self.is_open:
             self._is_sending = True
             # A large batch never spans revisions (see `History.read`), so pinning one is enough.
-            revision, store = changes[0].kv.mod_revision, self.service.store
+            revision, store = next(iter(changes)).kv.mod_revision, self.service.store
             key, range_end = watcher.key, watcher.range_end
             if len(changes) <= HISTORY_LIMIT:
                 keys = [change.kv.key for change in changes]
@@ -254,12 +254,12 @@ class OneWatch:
     @property
     def is_within_revision(self) -> bool:
         """Whether the watch has examined some, but not all, of the changes in `next_revision`."""
-        return self._watcher.examined > 0 or bool(self._watcher.received)
+        return self._watcher.examined > 0 or self._watcher.received is not None
 
     @property
     def is_rebuilding(self) -> bool:
         """Whether the watch is collecting the events of a compacted revision in several steps."""
-        return self._watcher.proven is not None and bool(self._watcher.received)
+        return self._watcher.proven is not None and self._watcher.received is not None
 
     @property
     def next_revision(self) -> int:
@@ -353,9 +353,9 @@ class OneWatch:
         else:
             self._owner.end_revoked(self._id, refusal)
 
-    def _on_changes(self, revision: int, changes: list[KeyChange]) -> None:
+    def _on_changes(self, revision: int, changes: KeyChanges) -> None:
         events = self._events
-        if events.are_filtered:
+        if events.are_filtered and isinstance(changes, list):
             changes = events.select(changes)
             if not changes:
                 return
@@ -363,7 +363,7 @@ class OneWatch:
         self._sent_revision = revision
         self._store.event_count += len(changes)
         delivery = self._delivery
-        if events.are_large(changes, whole_bytes(delivery.call)):
+        if not isinstance(changes, list) or events.are_large(changes, whole_bytes(delivery.call)):
             self.is_sending = True
             self._store.suspend(self._watcher)
             response = events.large_response(delivery.service.header_at(revision), changes)

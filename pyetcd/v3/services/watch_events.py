@@ -11,10 +11,11 @@ from pyetcd.protocol.messages.rpc import (
     WatchCreateRequest,
     WatchResponse,
 )
-from pyetcd.v3.services.pagination import listing
+from pyetcd.v3.services.pagination import listing, paged_listing
 from pyetcd.v3.services.service import Service
-from pyetcd.v3.store import KeyChange
+from pyetcd.v3.store import KeyChange, KeyChanges
 from pyetcd.v3.store.keys import PAGE_KEYS
+from pyetcd.v3.store.watch import CollectedChanges
 
 # As in etcd, a watch with `fragment` set splits any response that exceeds the maximum request size
 # by at least this many bytes.
@@ -55,6 +56,21 @@ class SharedResponses:
         return response
 
 
+class _Pages:
+    """Expands collected changes one page at a time, as often as they are read."""
+
+    def __init__(self, changes: CollectedChanges) -> None:
+        self._changes = changes
+
+    def __iter__(self) -> Iterator[list[KeyChange]]:
+        for start in range(0, len(self._changes), PAGE_KEYS):
+            yield [*self._changes.part(start, start + PAGE_KEYS)]
+
+
+def _part(changes: KeyChanges, start: int, end: int) -> KeyChanges:
+    return changes[start:end] if isinstance(changes, list) else changes.part(start, end)
+
+
 class Events:
     """Filters and encodes events according to the options of one watch."""
 
@@ -86,14 +102,16 @@ class Events:
             size += self._size_of(change)
         return size > limit
 
-    def large_response(self, header: ResponseHeader, changes: list[KeyChange]) -> Parts:
+    def large_response(self, header: ResponseHeader, changes: KeyChanges) -> Parts:
         """Return the changes as one response, or as fragments if the watch has `fragment` set."""
         if self._fragment_bytes:
             return Parts("", partial(self._fragments, header, changes))
         return self._in_parts(WatchResponse(header, self._id), changes)
 
-    def _in_parts(self, first: WatchResponse, changes: list[KeyChange]) -> Parts:
-        return listing("events", first, changes, self._size_of, self._part_with)
+    def _in_parts(self, first: WatchResponse, changes: KeyChanges) -> Parts:
+        if isinstance(changes, list):
+            return listing("events", first, changes, self._size_of, self._part_with)
+        return paged_listing("events", first, _Pages(changes), self._size_of, self._part_with)
 
     def _part_with(self, changes: list[KeyChange]) -> Message:
         # Avoid `KeyChange.encode`, which would cache a copy of each value for the whole transfer.
@@ -104,9 +122,7 @@ class Events:
     def _size_of(self, change: KeyChange) -> int:
         return change.size if self.with_prev_kv else len(change.kv.key) + len(change.kv.value)
 
-    def _fragments(
-        self, header: ResponseHeader, changes: list[KeyChange]
-    ) -> Iterator[Parts | None]:
+    def _fragments(self, header: ResponseHeader, changes: KeyChanges) -> Iterator[Parts | None]:
         """Yield the changes as several responses, with `fragment` set on all but the last.
 
         Also yields None after each page of changes, to end the step.
@@ -117,8 +133,8 @@ class Events:
             size += event_size
             if size >= self._fragment_bytes and at > start:
                 first = WatchResponse(header, self._id, fragment=True)
-                yield self._in_parts(first, changes[start:at])
+                yield self._in_parts(first, _part(changes, start, at))
                 start, size = at, event_size
             if at % PAGE_KEYS == PAGE_KEYS - 1:
                 yield None
-        yield self._in_parts(WatchResponse(header, self._id), changes[start:])
+        yield self._in_parts(WatchResponse(header, self._id), _part(changes, start, len(changes)))

@@ -3,6 +3,7 @@
     store.py                `Store`, with one method for each operation
     reading.py              its base class, which serves range requests
     keys.py, version.py     the keys and their versions since the compacted revision
+    bulk_deletion.py        stands in for the tombstones of a large deletion
     sorted_keys.py          the sorted key index
     history.py              all changes, in revision order
     ranges.py               range request options
@@ -23,6 +24,6 @@ Nothing here reads a clock or does I/O. Requests and responses are etcd's messag
 from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.snapshot import CorruptSnapshot
 from pyetcd.v3.store.store import Store
-from pyetcd.v3.store.watch import KeyChange, RangeWatcher
+from pyetcd.v3.store.watch import KeyChange, KeyChanges, RangeWatcher
 
-__all__ = ["Store", "KeyChange", "RangeWatcher", "FrozenStore", "CorruptSnapshot"]
+__all__ = ["Store", "KeyChange", "KeyChanges", "RangeWatcher", "FrozenStore", "CorruptSnapshot"]

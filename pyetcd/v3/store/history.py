@@ -2,11 +2,12 @@
 
 from bisect import bisect_left
 from collections.abc import Iterator
-from itertools import chain
+from itertools import chain, repeat
 from operator import attrgetter
 from typing import Final
 
 from pyetcd.base.step_size import StepSize
+from pyetcd.v3.store.bulk_deletion import BulkDeletion, read_changes, take_changes
 from pyetcd.v3.store.history_index import HistoryIndex
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import RangeWatcher
@@ -32,6 +33,7 @@ class History:
 
     def __init__(self, versions: list[Version], discarded_revision: int = 0) -> None:
         """Take ownership of `versions`, which holds all changes after `discarded_revision`."""
+        # Apart from their revisions, read these with `read_changes`.
         self._versions = versions
         # The newest revision whose changes have been at least partly discarded
         self.discarded_revision = discarded_revision
@@ -44,11 +46,20 @@ class History:
 
     @property
     def last(self) -> Version | None:
-        return self._versions[-1] if self._versions else None
+        versions = self._versions
+        last = versions[-1] if versions else None
+        return last.tombstone(len(last.entries) - 1) if isinstance(last, BulkDeletion) else last
 
-    def add(self, versions: list[Version]) -> None:
-        """Add the changes of the next revision."""
-        self._versions += versions
+    def add(self, versions: list[Version]) -> int:
+        """Add the changes of the next revision, and return how many keys they stand for."""
+        history = self._versions
+        count = len(history)
+        for version in versions:
+            if isinstance(version, BulkDeletion):
+                history.extend(repeat(version, len(version.entries)))
+            else:
+                history.append(version)
+        return len(history) - count
 
     # ---------------------------------------------------------------------------------- reads
 
@@ -77,7 +88,8 @@ class History:
         for at in range(start, end, _COPIED_CHANGES):
             removed = self._removed
             assert at >= removed + self._discarded, "a change was discarded while it was being read"
-            yield self._versions[at - removed : min(at + _COPIED_CHANGES, end) - removed]
+            stop = min(at + _COPIED_CHANGES, end)
+            yield read_changes(self._versions, at - removed, stop - removed)
 
     def read(self, watcher: RangeWatcher, limit: int) -> tuple[list[Version], bool]:
         """Return the next changes for a watcher, and whether it has now caught up.
@@ -89,7 +101,7 @@ class History:
         start = self._position(watcher.next_revision) + watcher.examined
         rest = self._position(watcher.next_revision + 1) if watcher.examined else len(versions)
         end = min(start + limit, rest)
-        matching = watcher.select(versions[start:end])
+        matching = watcher.select(read_changes(versions, start, end))
         if end < rest and 2 * len(matching) < limit:
             # Most changes are of other keys, so it pays to skip them.
             found, end = self._index.search(
@@ -135,7 +147,7 @@ class History:
             if start >= end:
                 return
             position = self._removed + end
-            yield self._versions[start:end]
+            yield read_changes(self._versions, start, end)
 
     def take_before(self, revision: int, limit: int) -> list[Version]:
         """Remove and return up to `limit` changes older than a revision, oldest first."""
@@ -144,7 +156,7 @@ class History:
         end = min(start + limit, len(versions))
         if start < end and versions[end - 1].mod_revision >= revision:
             end = bisect_left(versions, revision, start, end, key=_mod_revision)
-        taken = versions[start:end]
+        taken = take_changes(versions, start, end)
         if taken:
             self.discarded_revision = taken[-1].mod_revision
             versions[start:end] = [_DISCARDED] * len(taken)

@@ -10,6 +10,7 @@ from bisect import bisect_left
 from typing import Final
 
 from pyetcd.base.step_size import StepSize
+from pyetcd.v3.store.bulk_deletion import read_changes
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import RangeWatcher
 
@@ -19,6 +20,11 @@ _BLOCK_CHANGES: Final[StepSize] = 4096
 _SEARCHED_BLOCKS: Final[StepSize] = 32
 # A block is not sorted for a watcher that needs at most 1/16 of it.
 _SCANNED_PART: Final = 16
+
+
+def _change_at(versions: list[Version], index: int) -> Version:
+    change = versions[index]
+    return read_changes(versions, index, index + 1)[0] if change.is_deletion else change
 
 
 class _Block:
@@ -34,10 +40,10 @@ class _Block:
         """Return the sorted offsets of a watcher's changes, which count from `versions[base]`."""
 
         def key_at(offset: int) -> bytes:
-            return versions[base + offset].key
+            return _change_at(versions, base + offset).key
 
         def is_beyond(offset: int) -> bool:
-            return not watcher.matches(versions[base + offset].key)
+            return not watcher.matches(key_at(offset))
 
         offsets = self._offsets
         first: int = bisect_left(offsets, watcher.key, key=key_at)
@@ -85,20 +91,21 @@ class HistoryIndex:
             room = limit - len(found)
             if block is None:
                 end = min(end, start + room)
-                found += watcher.select(versions[start:end])
+                found += watcher.select(read_changes(versions, start, end))
             else:
                 base, end = block.start - removed, min(end, block.end - removed)
                 offsets = block.search(watcher, versions, base)
                 offsets = offsets[bisect_left(offsets, start - base) :]
                 if len(offsets) > room:
                     end = min(end, base + offsets[room])
-                found += [versions[base + at] for at in offsets[:room] if base + at < end]
+                places = [base + at for at in offsets[:room] if base + at < end]
+                found += [_change_at(versions, place) for place in places]
             start = end
         return found, start
 
     def _sort(self, number: int, removed: int) -> _Block:
         start, end = max(number * _BLOCK_CHANGES, self._first), (number + 1) * _BLOCK_CHANGES
-        block = _Block(self._versions[start - removed : end - removed], start)
+        block = _Block(read_changes(self._versions, start - removed, end - removed), start)
         self._blocks[number] = block
         return block
 

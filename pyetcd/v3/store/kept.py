@@ -19,6 +19,9 @@ class Kept:
         self._sorted = SortedList()
         self.size = 0
 
+    def __len__(self) -> int:
+        return len(self._sorted)
+
     def add(self, replaced: Replaced) -> None:
         self._sorted.add(replaced)
         self.size += replaced[-1].size

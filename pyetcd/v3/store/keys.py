@@ -5,13 +5,14 @@ past revision starts at the newest version of a key and follows these links.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
 from pyetcd.base.scheduler import Steps
 from pyetcd.base.step_size import StepSize
 from pyetcd.protocol.messages.kv import KeyValue
+from pyetcd.v3.store.bulk_deletion import BULK_KEYS, BulkDeletion, newest_of, set_newest
 from pyetcd.v3.store.kept import Kept
 from pyetcd.v3.store.sorted_keys import SortedKeys
 from pyetcd.v3.store.version import Version
@@ -22,7 +23,7 @@ PAGE_KEYS: Final[StepSize] = 250
 PAGE_VERSIONS: Final[StepSize] = 20_000
 # The number of keys that a new store indexes per step
 _TAKEN_KEYS: Final[StepSize] = 2000
-# The approximate size of the buckets that `_sort` uses
+# About how many adjacent keys are added to a sorted index at a time
 _GROUP: Final[StepSize] = 500
 # When given more than 1/8 of all keys, `in_order` filters the index instead of sorting them.
 _REBUILT: Final = 8
@@ -37,6 +38,7 @@ class Keys:
     """
 
     def __init__(self) -> None:
+        # Read a deleted key with `newest`, because it may map to a `BulkDeletion`.
         self._newest: dict[bytes, Version] = {}
         # A deleted key stays in `_deleted` until its deletion is compacted.
         self._present = SortedKeys()
@@ -50,11 +52,11 @@ class Keys:
         keys._newest = newest
         present: list[bytes] = []
         deleted: list[bytes] = []
-        for count, version in enumerate(newest.values(), start=1):
+        for count, (key, version) in enumerate(newest.items(), start=1):
             if version.is_deletion:
-                deleted.append(version.key)
+                deleted.append(key)
             else:
-                present.append(version.key)
+                present.append(key)
                 keys.size += version.size
             if count % _TAKEN_KEYS == 0:
                 yield
@@ -162,40 +164,41 @@ class Keys:
         names: Iterator[bytes] = iter(keys.irange(key, end, (True, False)))
         return names
 
-    def versions(self) -> Iterable[Version]:
-        """Return the newest version of each key, deletions included."""
-        return self._newest.values()
-
     # --------------------------------------------------------------------------------- writes
 
     def add(self, version: Version) -> None:
         """Add a version. Its `previous` must be the key's newest version so far."""
         key, previous = version.key, version.previous
-        self._newest[key] = version
         if previous is not None and not previous.is_deletion:
+            self._newest[key] = version
             self.size += len(version.value) - len(previous.value)
         else:
+            set_newest(self._newest, version)
             self.size += version.size
             self._present.add(key)
             if previous is not None:
                 self._deleted.remove(key)
 
     def delete(self, keys: list[bytes], revision: int) -> list[Version]:
-        """Delete existing keys and return their tombstones.
+        """Delete existing keys, which must be sorted. Return their tombstones or a `BulkDeletion`.
 
         Visits each version only once, because in a large deletion, fetching the versions from
         memory takes longer than processing them.
         """
         newest = self._newest
-        deletions: list[Version] = []
+        bulk = BulkDeletion(revision, []) if len(keys) >= BULK_KEYS else None
+        deletions: list[Version] = [] if bulk is None else [bulk]
         for key in keys:
             previous = newest[key]
             self.size -= previous.size
-            deletion = Version(key, mod_revision=revision, previous=previous)
-            newest[key] = deletion
-            deletions.append(deletion)
+            if bulk is None:
+                newest[key] = deletion = Version(key, mod_revision=revision, previous=previous)
+                deletions.append(deletion)
+            else:
+                newest[key] = bulk
+                bulk.entries.append(previous)
         self._present.remove_all(keys)
-        self._deleted.update(keys)
+        _add_sorted(keys, self._deleted)
         return deletions
 
     def in_order(self, keys: set[bytes]) -> list[bytes]:
@@ -206,11 +209,11 @@ class Keys:
 
     def newest(self, key: bytes) -> Version | None:
         """Return the newest version of a key, which can be a deletion."""
-        return self._newest.get(key)
+        return newest_of(self._newest, key)
 
     def forget(self, deletion: Version) -> bool:
         """Drop a key's tombstone. Return False if the key has been written since."""
-        if self._newest.get(deletion.key) is not deletion:
+        if self.newest(deletion.key) is not deletion:
             return False
         del self._newest[deletion.key]
         self._deleted.remove(deletion.key)
@@ -253,6 +256,11 @@ def _sort(keys: list[bytes], result: SortedKeys) -> Steps[None]:
         yield
     for group in groups:
         group.sort()
-        for start in range(0, len(group), _GROUP):
-            result.add_neighbours(group[start : start + _GROUP])
+        _add_sorted(group, result)
         yield
+
+
+def _add_sorted(keys: list[bytes], result: SortedKeys) -> None:
+    """Add keys in groups, because adding all at once would copy them several times."""
+    for start in range(0, len(keys), _GROUP):
+        result.add_neighbours(keys[start : start + _GROUP])

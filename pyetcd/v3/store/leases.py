@@ -119,17 +119,6 @@ class Leases:
         if id:
             self._leases[id].keys.discard(key)
 
-    def detach_all(self, keys: list[bytes]) -> None:
-        """Detach many keys without looking up each key's lease."""
-        leases = [lease for lease in self._leases.values() if lease.keys]
-        detached = set(keys) if leases else set()
-        for lease in leases:
-            if len(lease.keys) > len(detached):
-                lease.keys -= detached
-            elif not lease.keys.isdisjoint(detached):
-                # Building a new set is faster than removing nearly all elements.
-                lease.keys = lease.keys - detached
-
     def check(self) -> None:
         expected = sorted((lease.expiration, lease.id) for lease in self._leases.values())
         assert list(self._order) == [id for _, id in expected], "the order of the leases is wrong"

@@ -242,5 +242,7 @@ class ReadableStore:
         if revision is None:
             return count
         changes = self._history.between(revision + 1, self.revision)
-        running = History(self._changes).between(revision + 1, self.revision)
+        request_so_far = History([])
+        request_so_far.add(self._changes)
+        running = request_so_far.between(revision + 1, self.revision)
         return count - count_created(request, chain(changes, running))

@@ -38,7 +38,7 @@ def skip_compacted(
     if watcher.proven is None:
         # Include the compacted revision itself, whose events would lack their previous values.
         key, until = watcher.key, compact_revision
-        watcher.examined, watcher.received = 0, []
+        watcher.examined, watcher.received = 0, None
     else:
         key, until = watcher.proven[0] + b"\0", watcher.proven[1]
     range_end = watcher.range_end or key + b"\0"
@@ -123,13 +123,12 @@ def _collect(watcher: RangeWatcher, changes: list[Version]) -> None:
     """Hold changes back until their revision is complete. Raises V3Error if one cannot be sent."""
     for change in changes:
         lacks_prev_kv = watcher.wants_prev_kv and change.version != 1
-        if lacks_prev_kv or len(watcher.received) == MAX_REBUILT_EVENTS:
+        is_full = watcher.received is not None and len(watcher.received) == MAX_REBUILT_EVENTS
+        if lacks_prev_kv or is_full:
             raise V3Error(*COMPACTED)
-        watcher.received.append(KeyChange(change, None))
+        watcher.collect([KeyChange(change, None)])
 
 
 def _advance(watcher: RangeWatcher, until: int) -> None:
-    changes, watcher.received = watcher.received, []
     watcher.next_revision, watcher.proven, watcher.has_begun = until + 1, None, True
-    if changes:
-        watcher.on_changes(until, changes)
+    watcher.deliver_collected()

@@ -14,11 +14,13 @@ state produce identical bytes once they have discarded all compacted versions.
 
 import sys
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
 import msgpack
 
 from pyetcd.base.step_size import StepSize
+from pyetcd.v3.store.bulk_deletion import BULK_KEYS, BulkDeletion, newest_of, set_newest
 from pyetcd.v3.store.deletions import Deletions
 from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.leases import Lease
@@ -87,6 +89,7 @@ class Decoder:
         # The total size of the versions decoded so far
         self.size = 0
         self.deleted_size = 0
+        # Like those of a store, these two may hold bulk deletions.
         self.newest: dict[bytes, Version] = {}
         self.history: list[Version] = []
 
@@ -127,14 +130,36 @@ class Decoder:
         raise CorruptSnapshot("the v3 store is truncated")
 
     def add_change(self, version: Version) -> None:
-        previous = version.previous = self.newest.get(version.key)
+        previous = version.previous = newest_of(self.newest, version.key)
         if previous is not None:
             version.key = previous.key  # All versions share one copy of the key.
-        self.newest[version.key] = version
-        self.history.append(version)
         self.size += version.size
         if version.is_deletion:
             self.deleted_size += version.deleted_size
+            if (
+                previous is not None
+                and not previous.is_deletion
+                and self._add_in_bulk(version, previous)
+            ):
+                return
+        set_newest(self.newest, version)
+        self.history.append(version)
+
+    def _add_in_bulk(self, deletion: Version, previous: Version) -> bool:
+        """Add a deletion without its tombstone, or return False if it seems to be a small one."""
+        history, revision = self.history, deletion.mod_revision
+        if len(history) < BULK_KEYS or history[-BULK_KEYS].mod_revision != revision:
+            return False
+        last = history[-1]
+        if isinstance(last, BulkDeletion) and last.entries[-1].key < deletion.key:
+            last.entries.append(previous)
+        elif _are_ascending_deletions([*history[-BULK_KEYS:], deletion]):
+            last = BulkDeletion(revision, [previous])
+        else:
+            return False
+        self.newest[deletion.key] = last
+        history.append(last)
+        return True
 
     def _take_leases(self, records: Sequence[object]) -> Iterator[None]:
         for record in records:
@@ -146,6 +171,13 @@ class Decoder:
                     raise CorruptSnapshot("malformed lease")
             if len(self.leases) % _CHUNK_VERSIONS == 0:
                 yield
+
+
+def _are_ascending_deletions(changes: list[Version]) -> bool:
+    """Return whether these are single tombstones in key order. A bulk deletion has no key."""
+    return all(
+        first.is_deletion and b"" < first.key < second.key for first, second in pairwise(changes)
+    )
 
 
 def _pack(record: tuple[Any, ...]) -> bytes:

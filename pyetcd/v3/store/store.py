@@ -4,6 +4,7 @@ A write request creates one revision, however many keys it changes. A rejected r
 nothing, because all validation happens before the first change.
 """
 
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
@@ -201,15 +202,13 @@ class Store(ReadableStore):
         self.revision = self._next_revision()
         self.deletion_count += len(keys)
         if have_leases and len(self.leases):
-            if len(keys) > max(PAGE_KEYS, len(self.leases)):
-                self.leases.detach_all(keys)
-            else:
-                for kv in self._keys.contents(keys):
+            for kv in self._keys.contents(keys):
+                if kv.lease:
                     self.leases.detach(kv.key, kv.lease)
         size = self.size
         deletions = self._keys.delete(keys, self.revision)
         # The history grows by the tombstones and by the versions that they replaced.
-        names = sum([len(key) for key in keys])
+        names = sum(map(len, keys))
         added = size - self.size + OVERHEAD_BYTES * len(keys) + names
         self.history_size += added
         self.deleted_size += added
@@ -240,8 +239,7 @@ class Store(ReadableStore):
         if not versions:
             return
         self._changes = []
-        self.change_count += len(versions)
-        self._history.add(versions)
+        self.change_count += self._history.add(versions)
         if not self._watchers.are_none:
             self._watchers.notify(self.revision, versions, self._changes_of)
             if self._watchers.overdue and not self._is_dismissing:
@@ -456,13 +454,13 @@ class Store(ReadableStore):
                 KeyChange(change.kv, None) if change.kv.mod_revision == needed else change
                 for change in changes
             ]
-        if watcher.examined:
+        if watcher.examined or watcher.received is not None:
             # Hold these changes back, because a revision must be delivered as a whole.
-            watcher.received += changes
-            return False
-        if watcher.received:
-            changes, watcher.received = watcher.received + changes, []
-        if changes:
+            watcher.collect(changes)
+            if watcher.examined:
+                return False
+            watcher.deliver_collected()
+        elif changes:
             watcher.on_changes(watcher.next_revision - 1, changes)
         return is_complete
 
@@ -618,8 +616,10 @@ class Store(ReadableStore):
 
     def _measure_history(self) -> tuple[int, int]:
         size = deleted = 0
-        for newest in self._keys.versions():
-            version: Version | None = newest if newest.is_deletion else newest.previous
+        for key in self._keys.first_names(b"", b"\0", sys.maxsize):
+            version = self._keys.newest(key)
+            if version is not None and not version.is_deletion:
+                version = version.previous
             while version is not None:
                 size += version.size
                 if version.is_deletion:

@@ -1,10 +1,11 @@
 """Watchers, and the changes that they receive."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from typing import TypeAlias
 
 from pyetcd.protocol.messages.kv import Event, EventType
 from pyetcd.protocol.messages.rpc import WatchResponse
-from pyetcd.v3.store.keys import Keys, is_between
+from pyetcd.v3.store.keys import PAGE_KEYS, Keys, is_between
 from pyetcd.v3.store.version import Version
 
 
@@ -64,6 +65,41 @@ class KeyChange:
         return self._encoded
 
 
+class CollectedChanges:
+    """Changes of one revision, which take two references each however many there are."""
+
+    def __init__(self, revision: int) -> None:
+        self.revision = revision
+        # The new version of each key, or only its name if it was deleted
+        self._changed: list[Version | bytes] = []
+        self._previous: list[Version | None] = []
+
+    def __len__(self) -> int:
+        return len(self._changed)
+
+    def __iter__(self) -> Iterator[KeyChange]:
+        return map(self._expand, self._changed, self._previous, strict=True)
+
+    def _expand(self, changed: Version | bytes, previous: Version | None) -> KeyChange:
+        if isinstance(changed, bytes):
+            return KeyChange(Version(changed, 0, self.revision), previous)
+        return KeyChange(changed, previous)
+
+    def add(self, change: KeyChange) -> None:
+        assert change.kv.mod_revision == self.revision, "a change of another revision"
+        self._changed.append(change.kv.key if change.is_deletion else change.kv)
+        self._previous.append(change.prev_kv)
+
+    def part(self, start: int, end: int) -> CollectedChanges:
+        part = CollectedChanges(self.revision)
+        part._changed, part._previous = self._changed[start:end], self._previous[start:end]
+        return part
+
+
+# What a watcher is notified of. Collected changes exceed one page, and are all of a wanted kind.
+KeyChanges: TypeAlias = list[KeyChange] | CollectedChanges
+
+
 class RangeWatcher:
     """A watch on a single key or a range of keys."""
 
@@ -90,7 +126,7 @@ class RangeWatcher:
         key: bytes,
         range_end: bytes,
         start_revision: int,
-        on_changes: Callable[[int, list[KeyChange]], None],
+        on_changes: Callable[[int, KeyChanges], None],
         on_outdated: Callable[[], None],
         is_ready: Callable[[], bool] = _always,
         on_error: Callable[[Exception], None] = _raise,
@@ -110,7 +146,7 @@ class RangeWatcher:
         # How many changes in `next_revision` the store has examined so far, and those that matched.
         # The matches are delivered together once the whole revision has been examined.
         self.examined = 0
-        self.received: list[KeyChange] = []
+        self.received: CollectedChanges | None = None
         # While `skip_compacted` is partway through the range: the last key that it examined, and
         # the revision up to which `received` has all events of the keys so far
         self.proven: tuple[bytes, int] | None = None
@@ -130,6 +166,21 @@ class RangeWatcher:
         """Clear the callbacks, which may form a reference cycle with the watcher's owner."""
         self.on_changes = self.on_outdated = self.on_error = _do_nothing
         self.is_ready = _always
+
+    def collect(self, changes: list[KeyChange]) -> None:
+        """Hold back those of a revision's changes that the owner wants."""
+        for change in changes:
+            if self.wants_deletions if change.is_deletion else self.wants_puts:
+                if self.received is None:
+                    self.received = CollectedChanges(change.kv.mod_revision)
+                self.received.add(change)
+
+    def deliver_collected(self) -> None:
+        """Deliver any changes that were held back, once `next_revision` is past them."""
+        changes, self.received = self.received, None
+        if changes is not None:
+            revision = self.next_revision - 1
+            self.on_changes(revision, changes if len(changes) > PAGE_KEYS else [*changes])
 
     def matches(self, key: bytes) -> bool:
         if not self.range_end:

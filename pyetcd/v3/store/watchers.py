@@ -7,9 +7,11 @@ history and registering. A callback may add and remove watchers, but must not wr
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from itertools import chain, islice
+from operator import attrgetter
 from typing import Final, TypeAlias
 
 from pyetcd.base.step_size import StepSize
+from pyetcd.v3.store.bulk_deletion import BulkDeletion
 from pyetcd.v3.store.keys import common_prefix, end_of_prefix
 from pyetcd.v3.store.prefixes import Prefixes
 from pyetcd.v3.store.version import Version
@@ -30,10 +32,37 @@ Group: TypeAlias = dict[RangeWatcher, None]
 Match: TypeAlias = tuple[RangeWatcher, int, int]
 
 
-def in_order(versions: list[Version]) -> tuple[list[int], list[bytes]]:
-    """Return the indexes that would sort `versions` by key, and the keys in that order."""
-    positions = sorted(range(len(versions)), key=lambda position: versions[position].key)
-    return positions, [versions[position].key for position in positions]
+class _Revision:
+    """The changes of one revision, which can be selected by key."""
+
+    def __init__(self, versions: list[Version]) -> None:
+        self._versions = versions
+        self._bulks = [at for at, one in enumerate(versions) if isinstance(one, BulkDeletion)]
+        # The indexes of the other changes, sorted by key
+        self._singles = [at for at, one in enumerate(versions) if not isinstance(one, BulkDeletion)]
+        self._singles.sort(key=self._key_at)
+        # All changed keys, in order
+        self.keys = [versions[at].key for at in self._singles]
+        for version in versions:
+            if isinstance(version, BulkDeletion):
+                self.keys.extend(map(attrgetter("key"), version.entries))
+        self.keys.sort()
+
+    def _key_at(self, at: int) -> bytes:
+        return self._versions[at].key
+
+    def select(self, key: bytes, range_end: bytes) -> list[Version]:
+        """Return the changes in a range, in the order in which they were made."""
+        start = bisect_left(self._singles, key, key=self._key_at)
+        end = bisect_left(self._singles, range_end, key=self._key_at)
+        found: list[Version] = []
+        for at in sorted(self._singles[start:end] + self._bulks):
+            version = self._versions[at]
+            if isinstance(version, BulkDeletion):
+                found += version.tombstones(version.index_of(key), version.index_of(range_end))
+            else:
+                found.append(version)
+        return found
 
 
 class Watchers:
@@ -115,7 +144,7 @@ class Watchers:
     ) -> None:
         """Notify watchers of one revision, using `changes_of` to build the notifications."""
         left = AT_ONCE_BYTES
-        if len(versions) == 1:
+        if len(versions) == 1 and not isinstance(versions[0], BulkDeletion):
             found = self.find(versions[0].key)
             if found:
                 changes = changes_of(versions)
@@ -124,15 +153,14 @@ class Watchers:
                     self._notify(watcher, revision, changes if left > 0 else None)
                     left -= size
             return
-        positions, keys = in_order(versions)
+        changed = _Revision(versions)
+        keys = changed.keys
         lists: dict[tuple[int, int], tuple[list[KeyChange], int]] = {}
         for watcher, start, end in self.find_all(keys):
             shared = lists.get((start, end))
             if shared is None and left >= LISTED_BYTES * (end - start):
                 left -= LISTED_BYTES * (end - start)
-                matching = changes_of(
-                    [versions[position] for position in sorted(positions[start:end])]
-                )
+                matching = changes_of(changed.select(keys[start], keys[end - 1] + b"\0"))
                 shared = lists[start, end] = (matching, _size_of(matching))
             self._notify(watcher, revision, shared[0] if shared and left > 0 else None)
             left -= 0 if shared is None else shared[1]

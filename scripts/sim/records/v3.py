@@ -12,7 +12,7 @@ from itertools import groupby
 from typing import Final
 
 from pyetcd.protocol.messages.kv import Event, EventType, KeyValue
-from pyetcd.v3.store import KeyChange, RangeWatcher, Store
+from pyetcd.v3.store import KeyChanges, RangeWatcher, Store
 from raft.sim import SECOND, Unsafe, World
 from scripts.sim.records.v3_rights import PRIVATE, V3Rights
 
@@ -98,7 +98,7 @@ class V3History:
     def observe(self, store: Store) -> None:
         """Watch a member's store, passing both its retained and its future changes to `take`."""
 
-        def take(revision: int, changes: list[KeyChange]) -> None:
+        def take(revision: int, changes: KeyChanges) -> None:
             self.take([change.event(with_prev_kv=False) for change in changes])
 
         def observe_again() -> None:

@@ -107,16 +107,13 @@ def test_cached_permission_for_a_lease_always_matches_its_current_keys(seed: int
     allowed = [random.sample(keys, random.randint(1, 4)) for _ in range(20 if seed % 2 else 3)]
     users = [(KeyRanges([(key, b"") for key in own]), {*own}) for own in allowed]
     for _ in range(300):
-        key, choice = random.choice(keys), random.random()
-        if choice < 0.45:
+        key = random.choice(keys)
+        if random.random() < 0.45:
             leases.attach(key, 1)
             attached.add(key)
-        elif choice < 0.8:
+        else:
             leases.detach(key, 1)
             attached.discard(key)
-        else:
-            leases.detach_all(detached := random.sample(keys, random.randint(1, 3)))
-            attached.difference_update(detached)
         for writable, own in random.sample(users, 2):
             assert lease.is_within(writable) == (attached <= own)
 
@@ -130,5 +127,6 @@ def test_attaching_and_detaching_keys_reaches_every_lease_and_every_cached_user(
     for lease in leases:
         lease.attach(b"x%d" % lease.id)
         assert not any(map(lease.is_within, users))
-    leases.detach_all([b"x1", b"x2", b"x3"])
+    for lease in leases:
+        leases.detach(b"x%d" % lease.id, lease.id)
     assert all(map(leases.are_within, users))

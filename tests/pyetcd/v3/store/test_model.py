@@ -2,6 +2,7 @@
 
 from itertools import permutations, product
 from math import ceil
+from random import Random
 
 import pytest
 from hypothesis import given, settings
@@ -221,7 +222,7 @@ def compare_with_model(steps):
                 if start_revision >= max(1, model.compact_revision):
                     watches.append(Watch(store, key, range_end, start_revision))
             case ("restore",):
-                store.discard(100)
+                store.discard(10_000)
                 chunks = list(store.capture())
                 restored = finish(Store.restore_in_steps(iter(chunks)))
                 assert list(restored.capture()) == chunks
@@ -280,6 +281,37 @@ def test_removal_covers_more_keys_than_fit_into_a_page_or_a_chunk(leases, remova
     puts = [PutRequest(b"a%d" % n, lease=leases[n % len(leases)]) for n in range(1100)]
     fill = shapes.operation(TxnRequest(success=[*map(shapes.operation, puts)]))
     compare_with_model([fill, LEASE_EVENTS[0], ("compact", 3), ("restore",), removal, ("wait", 5)])
+
+
+def steps_around_large_deletions(random: Random):
+    """Yield steps that write, delete, compact and reload dozens of keys at a time."""
+
+    def some_range() -> tuple[bytes, bytes]:
+        start = random.randrange(30)
+        return b"a%02d" % start, b"a%02d" % (start + random.randrange(1, 40))
+
+    def some_puts() -> list[PutRequest]:
+        numbers = random.sample(range(50), random.choice([1, 50]))
+        return [PutRequest(b"a%02d" % n, random.randbytes(1), random.randrange(2)) for n in numbers]
+
+    def txn(*requests) -> RequestOp:
+        return shapes.operation(TxnRequest(success=[*map(shapes.operation, requests)]))
+
+    for revision in range(1, 12):
+        first, second = (DeleteRangeRequest(*some_range(), prev_kv=True) for _ in range(2))
+        read = RangeRequest(*some_range(), revision=revision)
+        yield txn(*some_puts())
+        yield random.choice([txn(first), txn(first, *some_puts(), second, read), ("revoke", 1)])
+        yield ("grant", 1, 5)
+        yield ("watch", *some_range(), 2 * revision - random.randrange(4), 1)
+        yield random.choice([("compact", 2 * revision), txn(read), ("restore",)])
+        yield ("discard", random.randrange(1, 200))
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("seed", range(15))
+def test_store_equals_model_around_large_deletions(seed):
+    compare_with_model(steps_around_large_deletions(Random(seed)))
 
 
 def test_watchers_of_overlapping_ranges_receive_only_their_own_keys():

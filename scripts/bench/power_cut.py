@@ -77,14 +77,14 @@ def measure(
     """
     # The first cut ends the log that the caller has written.
     _cut_at_longest_log(cluster, LOADS["small puts"], tls)
-    _restart(cluster)
+    restart(cluster)
     for member in cluster.members:
         member.kill()
-    shortest = _restart(cluster).cpu_seconds
+    shortest = restart(cluster).cpu_seconds
     worst = {}
     for name, load in LOADS.items():
         _cut_at_longest_log(cluster, load, tls)
-        worst[name] = _restart(cluster)
+        worst[name] = restart(cluster)
     return shortest, worst
 
 
@@ -96,14 +96,14 @@ def measure_etcd(cluster: Cluster) -> tuple[float, dict[str, Restart]]:
             load(find_leader(cluster), None)
         for member in cluster.members:
             member.kill()
-        restarts[name] = _restart(cluster)
+        restarts[name] = restart(cluster)
     return restarts.pop("").cpu_seconds, restarts
 
 
 def cells(shortest: float, worst: dict[str, Restart]) -> str:
     """Format a result for the columns of `HEADINGS`."""
-    times = [shortest, *(restart.cpu_seconds for restart in worst.values())]
-    peak = max(restart.peak for restart in worst.values())
+    times = [shortest, *(result.cpu_seconds for result in worst.values())]
+    peak = max(result.peak for result in worst.values())
     return " | ".join([*(f"{seconds:.1f} s" for seconds in times), f"{peak >> 20} MiB"])
 
 
@@ -139,12 +139,14 @@ def _cut_at_longest_log(cluster: Cluster, load: Load, tls: ssl.SSLContext | None
         watcher.join()
 
 
-def _restart(cluster: Cluster) -> Restart:
+def restart(cluster: Cluster) -> Restart:
+    """Start the members, which must have been stopped. Raises RuntimeError if one exits."""
+
     def is_serving(member: Member) -> bool:
         if not member.running:
             raise RuntimeError(f"{member.name} exited with {member.wait_exit()} while it started")
         with suppress(*NO_ANSWER):
-            return member.request("GET", "/health").status == http.client.OK
+            return member.request("GET", "/health?exclude=NOSPACE").status == http.client.OK
         return False
 
     for member in cluster.members:

@@ -3,6 +3,9 @@
 Each row fills a new cluster from `pyetcd init` until it raises NOSPACE, frees a little space, and
 ends with the power cuts of `power_cut.py`. The kernel enforces the memory limit if this machine
 offers that. Otherwise, it is imitated, so compare the peak memory with it.
+
+A second table shows what the requests of `large_requests.py` cost a full cluster. It needs enforced
+limits.
 """
 
 import argparse
@@ -19,7 +22,7 @@ from typing import Final, NamedTuple
 import grpc
 
 from pyetcd.protocol.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
-from scripts.bench import power_cut
+from scripts.bench import large_requests, power_cut
 from scripts.bench.http2 import framed
 from scripts.bench.members import http2_tls, peak_bytes
 from scripts.bench.options import parse, positive
@@ -33,7 +36,6 @@ BACKUPS: Final = ("none", "working", "failing")
 # Small values are written in transactions of up to this size, which saves time.
 _BATCH_BYTES: Final = 100_000
 _KEY: Final = b"/keys/%014d"
-_PASSING_ERRORS: Final = ("too many requests", "timed out", "leader")
 
 
 class Filled(NamedTuple):
@@ -96,7 +98,7 @@ def fill(cluster: InitCluster, value_bytes: int, writers: int, batch: int = 100)
             except grpc.RpcError as error:
                 if "database space exceeded" in str(error):
                     return
-                if not any(text in str(error) for text in _PASSING_ERRORS):
+                if not any(text in str(error) for text in large_requests.PASSING_ERRORS):
                     raise
 
     with (
@@ -131,20 +133,44 @@ def main() -> None:
     parser.add_argument(
         "--limits", type=positive, nargs="+", default=(128, 256, 512), metavar="MIB"
     )
-    parser.add_argument("--values", type=positive, nargs="+", default=(100, 1000, 300_000))
+    parser.add_argument("--values", type=positive, nargs="*", default=(100, 1000, 300_000))
     parser.add_argument("--backups", choices=BACKUPS, nargs="+", default=BACKUPS)
     parser.add_argument("--writers", type=positive, default=4)
     parser.add_argument("--batch", type=positive, default=100, help="the most keys in a request")
     parser.add_argument("--free", type=positive, default=3, help="the percentage to free again")
+    requests = list(large_requests.REQUESTS)
+    parser.add_argument("--requests", choices=requests, nargs="*", default=requests)
+    parser.add_argument(
+        "--members", type=positive, nargs="+", default=(1, 3), help="for --requests"
+    )
     options = parse(parser)
     if reason := memory_limit.why_not():
         print(f"The limits are imitated, because enforcing them {reason}.\n")
-    columns = "limit", "value", "backups", "quota", "accepted", "peak memory", *power_cut.HEADINGS
-    print(f"| {' | '.join(columns)} |\n|{'---:|' * len(columns)}")
+    if options.values:
+        _print_capacities(options, is_enforced=not reason)
+    if options.requests and not reason:
+        _print_large_requests(options)
+
+
+def _print_heading(*columns: str) -> None:
+    print(f"\n| {' | '.join(columns)} |\n|{'---:|' * len(columns)}")
+
+
+def _print_large_requests(options: argparse.Namespace) -> None:
+    _print_heading("limit", "members", "request", *large_requests.HEADINGS)
+    for limit, size, name in itertools.product(options.limits, options.members, options.requests):
+        cells = large_requests.measure(name, limit, size)
+        print(f"| {limit} MiB | {size} | {name} | {cells} |", flush=True)
+
+
+def _print_capacities(options: argparse.Namespace, *, is_enforced: bool) -> None:
+    _print_heading(
+        "limit", "value", "backups", "quota", "accepted", "peak memory", *power_cut.HEADINGS
+    )
     for limit, value, backups in itertools.product(options.limits, options.values, options.backups):
         with (
             tempfile.TemporaryDirectory() as directory,
-            small_cluster(Path(directory), limit, backups, is_enforced=not reason) as cluster,
+            small_cluster(Path(directory), limit, backups, is_enforced=is_enforced) as cluster,
         ):
             quota, accepted, peak = fill(cluster, value, options.writers, options.batch)
             print(

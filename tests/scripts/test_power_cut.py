@@ -27,4 +27,4 @@ def test_limit_is_enforced():
         memory_limit.enforced(cluster.members[0], 8),
         pytest.raises(RuntimeError, match="exited with -9"),
     ):
-        power_cut._restart(cluster)
+        power_cut.restart(cluster)

@@ -117,6 +117,22 @@ PORTS = {
 
 
 @pytest.mark.slow
+@in_loop
+async def test_waiting_member_serves_browsers_only_under_a_known_name(tmp_path):
+    site = Site(tmp_path)
+    plain = {name: free_port() for name in PORTS["waiting member"]}
+    flags = [
+        f"--listen-{name}-urls={site.urls[name]},http://127.0.0.1:{port}"
+        for name, port in plain.items()
+    ]
+    async with site.run("waiting member", *flags):
+        for port, host in product(plain.values(), ("foreign.example", "localhost")):
+            headers = [f"Host: {host}", "Accept-Language: en"]
+            head = await head_from(port, None, request("GET", "/", headers=headers, version="1.0"))
+            assert (head.split()[1] == b"403") == (host != "localhost"), (port, host)
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", PORTS)
 @in_loop
 async def test_port_admits_only_certificates_of_its_own_ca_until_they_are_revoked(

@@ -156,6 +156,15 @@ def test_restore_skips_all_known_revisions_and_reports_what_it_changes(
     assert "stop the services that use locks" in caplog.messages[0]
 
 
+def test_member_with_a_root_password_does_not_restore_open_data(tmp_path: Path) -> None:
+    location = full_backup(tmp_path / "backup", log_of([])).parent
+    flags = [f"--backup-dir={location}", f"--data-dir={tmp_path / 'data'}"]
+    config = parse(flags, {"ETCD_ROOT_PASSWORD": "secret"})
+    with pytest.raises(BootstrapError, match="would be open despite its root password"):
+        asyncio.run(AutoRestore(config, config.backups).restore(IDENTITY))
+    assert not config.data_dir.exists()
+
+
 def test_member_in_memory_is_not_restored(tmp_path: Path) -> None:
     config = parse([f"--backup-dir={tmp_path}", f"--data-dir={IN_MEMORY}"], {})
     with pytest.raises(BootstrapError, match="needs a --data-dir on a disk"):

@@ -97,6 +97,11 @@ class StorageConfig:
         return self.directory / LOCK
 
     @property
+    def wal_lock_path(self) -> Path:
+        """The file that locks the log's directory. It stays too."""
+        return self.wal_path / LOCK
+
+    @property
     def samples_path(self) -> Path:
         """The file with the samples of the compacted entries."""
         return self.directory / "member" / "samples"
@@ -145,11 +150,14 @@ class DiskStorage:
         """
         files = files or DiskFiles()
         _check_new(files, config)
-        for path in (config.snapshot_path, config.wal_path):
+        for path in (config.directory, config.wal_path):
             _make_directories(files, path)
         with lock_directories(files, config) as locks:
             # Check again under the lock, in case another process got there first.
             _check_new(files, config)
+            # The snapshots' directory comes last, so that it proves that both locks were created.
+            files.flush_directory(config.wal_path)
+            _make_directories(files, config.snapshot_path)
             snapshots = Snapshots(files, config.snapshot_path)
             _remove_incomplete(files, config)
             cls.clear_outdated(config, files)

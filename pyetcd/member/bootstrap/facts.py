@@ -74,12 +74,12 @@ def read_facts(
 def _has_run(config: Config, storage: raft.StorageConfig) -> bool:
     """Return whether the data directory holds more than an interrupted first start leaves.
 
-    A first start creates the directories of the snapshots and the log, then the locks, and then the
-    log. A lock without the log's directory therefore shows that the log was somewhere else.
+    A first start creates both locks before the snapshots' directory. If only the log's lock is
+    missing, the log was therefore somewhere else, such as on a volume that is not mounted now.
     """
     was_locked = probe.exists(storage.lock_path) and probe.exists(storage.snapshot_path)
     return (
-        (was_locked and not probe.exists(storage.wal_path))
+        (was_locked and not probe.exists(storage.wal_lock_path))
         or has_snapshots(storage)
         or any(map(probe.exists, (storage.samples_path, config.member_dir / INITIAL_SIZE)))
     )

@@ -10,7 +10,6 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.member.bootstrap import BootstrapError, Start, Use, open_log, used_as
-from pyetcd.server.memory.initial_size import NAME as INITIAL_SIZE
 from pyetcd.server.startup.data_dir import UNFINISHED
 from raft import StorageConfig
 from raft.storage.filesystem import DiskFiles
@@ -70,7 +69,6 @@ async def test_member_does_not_start_empty_without_its_wal_dir(
     wrong = [] if mistake == "forgotten" else [f"--wal-dir={tmp_path}/other"]
     if mistake == "not mounted":
         (tmp_path / "other").mkdir()
-        (data / "member" / INITIAL_SIZE).touch()  # Every member that has served has this file.
     for force in [], ["--force-new-cluster"], []:
         with pytest.raises(BootstrapError, match="set its previous --wal-dir") as refusal:
             await start(data, state, *wrong, *force)

@@ -108,7 +108,7 @@ class MemberSnapshots(SnapshotPolicy):
             kept = min(kept, KEPT_ALONE_BYTES)
         has_branch_start = core.log.base.index < self._applier.branch_index
         if has_branch_start:
-            kept = 0  # Followers of an older release need a snapshot instead of `RaiseRevisions`.
+            kept = 0  # `RaiseRevisions` has no command version, so it must not stay in the log.
         # Evict in batches, because each eviction shifts the rest of the log.
         if size > kept + kept // 16:
             self._raft.limit_log(kept)

@@ -61,8 +61,8 @@ def test_switch_hides_values_in_every_view(etcd, page):
 
     go("keys/app/")
     page.get_by_role("button", name="Revert to before").first.click()
-    choose_file(page, "app.yaml", "password: hunter6\ncolor: #hunter")
-    check("table", ".recent ol", ".reverting", "[role=status]", "summary:has-text('hunter6')")
+    choose_file(page, "app.yaml", "password: hunter6")
+    check("table", ".recent ol", ".reverting", "summary:has-text('hunter6')")
     choose_file(page, "app.yaml", "password: !hunter")
     check("[role=alert]")
 

@@ -192,8 +192,9 @@ def test_renamed_key_keeps_the_time_that_was_left(etcd, page):
 def test_folder_with_a_running_program_is_copied_without_its_lease(etcd, page, action):
     lease, other = (int(call(etcd.url, "lease/grant", TTL=500)["ID"]) for _ in range(2))
     lock = f"job/{lease:x}"
-    for name in (lock, "token", "web"):
+    for name in (lock, "token"):
         etcd.client.put(f"app/{name}", "new", lease=lease)
+    etcd.client.put("app/web", "new")
     etcd.client.put("new/web", "old", lease=other)
     page.goto(f"{etcd.url}/ui/#/keys/app/")
     page.get_by_role("button", name="Copy or rename").click()
@@ -206,9 +207,9 @@ def test_folder_with_a_running_program_is_copied_without_its_lease(etcd, page, a
     leases = {kv.key: kv.lease for kv in etcd.client.get_prefix("").kvs}
     assert (leases[f"app/{lock}"], leases["new/web"]) == (lease, other)
     assert leases["new/token"] not in (0, lease, other)
-    assert (f"new/{lock}" in leases, "app/web" in leases) == (action == "copy", action == "copy")
+    assert (f"new/{lock}" in leases, "app/web" in leases) == (False, action == "copy")
     etcd.advance(510)
-    assert not etcd.client.get_prefix("").kvs
+    assert [kv.key for kv in etcd.client.get_prefix("").kvs] == ["app/web"] * (action == "copy")
 
 
 def test_undoing_a_deletion_does_not_restore_a_lock(etcd, page):

@@ -51,14 +51,14 @@ async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {
     isFolder ? readFolder(name) : new Map((await readAll([name])).filter(Boolean).map((kv) => ["", kv]));
   const [originals, existing] = await Promise.all([read(key), read(target)]);
   if (!originals.size) throw new ApiError(`${toLabel(key)} no longer exists.`);
-  // Deleting such a key would release the lock while its holder still relies on it.
-  const locks = isMove && isFolder ? [...originals].filter(([, entry]) => isLockKey(entry)) : [];
+  // A copy of such a key would take a lock, and deleting it would release one.
+  const locks = [...originals].filter(([, entry]) => isLockKey(entry));
   for (const [rest] of locks) originals.delete(rest);
-  if (!originals.size) throw new ApiError("All keys belong to locks or elections, so none can be renamed.");
+  if (!originals.size) throw new ApiError("The keys of locks and elections cannot be copied or renamed.");
   const oldNames = new Set([...originals.values()].map((kv) => kv.key));
   const groups = [...originals].map(([rest, entry]) => {
     const before = existing.get(rest) ?? null;
-    const keepsLease = Boolean(isFolder && entry.lease && before?.lease && !isLeaseOfCopy(before.lease));
+    const keepsLease = Boolean(before?.lease && !isLeaseOfCopy(before.lease));
     const after = keepsLease ? { ...entry, lease: before.lease } : entry;
     const copy = { key: target + rest, before, after, keepsLease, needsOwnLease: Boolean(entry.lease) && !keepsLease };
     if (isMove && oldNames.has(copy.key)) {
@@ -79,7 +79,7 @@ async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {
     leased && `${keys(leased)} will get a new lease with the time that is left, which no program renews.`,
     inUse && `${keys(inUse)} at the target will keep the current lease, which a program may be using.`,
     inUse && "The new values will expire with that lease.",
-    locks.length && `${keys(locks.length)} of locks or elections will stay in place.`,
+    locks.length && `${keys(locks.length)} of locks or elections will be left out.`,
     !isAtomic(groups) && ABOUT_STEPS,
   ];
   return {

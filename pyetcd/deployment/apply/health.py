@@ -8,7 +8,7 @@ _CRITICAL: Final = "critical"
 # What every rollout causes for a while, and what depends on the machines instead of the folder
 _UNRELATED: Final = (
     *("mixed_versions", "crl_mismatch"),
-    *("slow_disk", "cpu", "clock_skew", "member_copy", "auth_disabled"),
+    *("slow_disk", "cpu", "clock_skew", "member_copy", "auth_disabled", "backup_encryption"),
 )
 # No change is to blame for these either, but they announce further issues of their member.
 _LOW_SPACE: Final = ("backup_space", "disk_space")

@@ -44,6 +44,7 @@ SOURCES = {
     "changes_time": "backup_changes_last_success_timestamp_seconds",
     "backup_failures": "backup_failures_total",
     "is_restore_ambiguous": "backup_restore_ambiguous",
+    "is_backup_unencrypted": "backup_unencrypted",
     "is_backup_missing": "backup_missing",
     "backups_shortened_to": "backup_shortened_to_timestamp_seconds",
     "are_backups_paused": "backup_paused",

@@ -221,6 +221,10 @@ def test_single_and_multipart_uploads_request_the_kms_key(
     # S3 rejects these headers on the parts.
     assert wanted.keys().isdisjoint(client.upload_part.call_args.kwargs)
     assert caplog.text.count("did not confirm aws:kms encryption") == (0 if confirmed else 1)
+    assert bucket.is_unencrypted == (not confirmed)
+    client.put_object.return_value = {"ServerSideEncryption": "aws:kms"}
+    write_file(bucket.upload("a", 1, 0), [b"x"])
+    assert not bucket.is_unencrypted
 
 
 @pytest.mark.parametrize(

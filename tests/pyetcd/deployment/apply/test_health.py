@@ -58,7 +58,7 @@ def test_every_documented_check_counts_unless_no_change_is_to_blame_for_it() -> 
     issues = tuple(issue(check, "a") for check in checks)
     found = find_regressions(healthy, healthy._replace(issues=issues))
     excused = {"mixed_versions", "crl_mismatch", "slow_disk", "clock_skew", "backup_space"}
-    excused |= {"disk_space", "cpu", "member_copy"}
+    excused |= {"disk_space", "cpu", "member_copy", "auth_disabled", "backup_encryption"}
     assert {*checks} - {regression.check for regression in found} == excused
 
 

@@ -7,6 +7,7 @@ as its address, that tells other programs how to reach it. The caveats of `Lock`
 from collections.abc import AsyncIterator
 from typing import Final
 
+from pyetcd.client.lock_names import check_name
 from pyetcd.client.v2.client import Client
 from pyetcd.client.v2.lock import DEFAULT_TTL_SECONDS, Lock
 from pyetcd.client.v2.prefetcher import Prefetcher
@@ -31,6 +32,7 @@ class Election:
 
         A crashed leader is replaced after `ttl_seconds`.
         """
+        check_name(name)
         self._client = client
         self._name = name
         self._ttl_seconds = ttl_seconds

@@ -20,6 +20,7 @@ from pyetcd.base.system import real_time as time
 from pyetcd.client.cleanup import Cleanup
 from pyetcd.client.errors import ClientError, Unavailable
 from pyetcd.client.forks import Origin
+from pyetcd.client.lock_names import check_name
 from pyetcd.client.renewal import DENIED, Renewal
 from pyetcd.client.v2.background import first_of
 from pyetcd.client.v2.client import Client
@@ -54,6 +55,7 @@ class Lock:
 
         `value` is stored in the key that this program creates to compete for the lock.
         """
+        check_name(name)
         self.directory = f"{prefix}/{name}"
         # The fencing token, which increases with each holder; 0 before the first `acquire`.
         self.token = 0

@@ -14,6 +14,7 @@ from typing import Final, Self, Unpack
 from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.environment import read_arguments
 from pyetcd.client.forks import PerProcess
+from pyetcd.client.lock_names import check_name
 from pyetcd.client.open_blocks import OpenBlocks
 from pyetcd.client.stop_signals import StopSignals
 from pyetcd.client.v3.admin import Admin
@@ -26,7 +27,7 @@ from pyetcd.client.v3.leader_job import AsyncLeaderJob, stop_all
 from pyetcd.client.v3.leaders import Leaders, oldest_candidate
 from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease, give_up_all, hold
 from pyetcd.client.v3.lease_calls import LeaseCalls
-from pyetcd.client.v3.lock import Lock, acquire, check_name, wait_lost
+from pyetcd.client.v3.lock import Lock, acquire, wait_lost
 from pyetcd.client.v3.mapping import AsyncMapping, LiveMapping, OnChange
 from pyetcd.client.v3.mirror import Mirror
 from pyetcd.client.v3.namespace import Limited, Namespace

@@ -15,9 +15,10 @@ from typing import Final, Self
 
 from pyetcd.client.errors import ClientError, Closed
 from pyetcd.client.forks import Origin
+from pyetcd.client.lock_names import check_name
 from pyetcd.client.v3.admission import LEADERSHIP
 from pyetcd.client.v3.gateway import GatewayClient
-from pyetcd.client.v3.lock import Lock, acquire, check_name
+from pyetcd.client.v3.lock import Lock, acquire
 from pyetcd.client.v3.tenure import Tenure
 from pyetcd.client.v3.wire import counted, put_request
 

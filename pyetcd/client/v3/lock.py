@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from pyetcd.client.endpoints import check_wait
 from pyetcd.client.errors import Closed, Unavailable
+from pyetcd.client.lock_names import check_name
 from pyetcd.client.v3.admission import Admission
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.candidate import Candidate, created_at
@@ -47,14 +48,6 @@ class Lock:
     def condition(self) -> Compare:
         """A `Compare` that makes a transaction succeed only while the lock is still held."""
         return created_at(self.key, self.token)
-
-
-def check_name(name: object) -> None:
-    """Reject the names of a lock or election that would silently name another one."""
-    if name is None:
-        raise TypeError("the name of a lock or election must be a str, not None")
-    if isinstance(name, bytes | bytearray | memoryview):
-        raise TypeError(f"the name of a lock or election must be a str, not {name!r}; decode it")
 
 
 @async_block

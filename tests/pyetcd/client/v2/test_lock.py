@@ -608,3 +608,10 @@ async def test_denied_refreshes_are_logged_once(caplog: pytest.LogCaptureFixture
         await lock.lost.wait()
     assert caplog.text.count("was denied, so it will expire") == 1
     await cluster.close()
+
+
+@pytest.mark.parametrize("kind", [Lock, Election])
+@virtual
+async def test_name_of_type_bytes_is_refused(kind) -> None:
+    with pytest.raises(TypeError, match="decode it"):
+        kind(FakeCluster().client(), b"job")

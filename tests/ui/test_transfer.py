@@ -436,7 +436,8 @@ def test_pruning_is_refused_for_a_prefix_of_only_slashes(etcd, page, folder, pre
         ("renamed.json", {"app/config/db/x": "1"}, ["app/qa/db/x"]),
         ("any.json", {"app/qa/x": "1"}, ["app/qa/x"]),
         ("any.json", {"db": {"x": "1"}}, ["app/qa/db/x"]),
-        ("any.json", {"app/qa/x": "1", "db/x": "1"}, ["app/qa/app/qa/x", "app/qa/db/x"]),
+        ("users.json", {"users": ["ann"]}, ["app/qa/users/0"]),
+        ("any.json", {"app": {"x": "1"}}, ["app/qa/app/x"]),
     ],
 )
 def test_import_of_relative_names_stays_in_the_open_folder(etcd, page, name, content, expected):
@@ -445,6 +446,15 @@ def test_import_of_relative_names_stays_in_the_open_folder(etcd, page, name, con
     page.get_by_role("button", name="Write").click()
     page.get_by_role("button", name="Undo").wait_for()
     assert [kv.key for kv in etcd.client.get_prefix("").kvs] == expected
+
+
+def test_import_asks_for_prefixes_if_only_some_keys_are_in_the_open_folder(etcd, page):
+    page.goto(f"{etcd.url}/ui/#/keys//app/")
+    choose_file(page, "keys.json", json.dumps({"/app/x": "1", "/db/x": "1"}))
+    page.get_by_text("Only some of the names in this file begin with /app/").wait_for()
+    assert page.get_by_role("button", name="Write").count() == 0
+    page.get_by_role("button", name="Update preview").click()
+    page.get_by_text("this writes 1 key outside /app/").wait_for()
 
 
 def test_list_replaces_the_stored_one_in_one_transaction(etcd, page):

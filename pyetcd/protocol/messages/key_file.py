@@ -24,3 +24,5 @@ class ParseFileResponse(RareMessage):
     # The full key of each list that is not inside another one. The list replaces that key and the
     # keys in the folder of that name.
     lists: list[bytes] = field(3, [bytes])
+    # Whether the file names whole keys, as an export does, rather than only nested settings
+    has_paths: bool = field(4, bool)

@@ -67,6 +67,8 @@ class KeyFileReader:
         # The final key of each list that is not inside another one. Such a list replaces that key
         # and all keys in the folder of that name.
         self.lists: list[bytes] = []
+        # Whether the file is `get` output or has a slash in a top-level name, as exports do
+        self.has_paths = False
         # Whether the file is `get` output without any values, because it was made with --keys-only
         # or because all values are empty
         self.lacks_values = False
@@ -106,6 +108,7 @@ class KeyFileReader:
             raise InvalidFile(cause, root.line)
         may_be_export = self.format not in SETTINGS_FORMATS
         if may_be_export and (listed := _range_response(root.content)) is not None:
+            self.has_paths = True
             for node in listed:
                 yield self._add(_listed_key(node), node.line)
             self.lacks_values = bool(listed) and not any(
@@ -124,6 +127,7 @@ class KeyFileReader:
 
     def _top_level(self, name: str, node: Node, *, may_be_export: bool) -> Steps[None]:
         key = _encoded(name, node.line)
+        self.has_paths |= "/" in name
         # Otherwise, the names are whole keys, as in an export, whose values need no check either.
         is_setting = bool(self._prefix) and not self._strip
         if is_setting:

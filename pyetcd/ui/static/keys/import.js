@@ -13,6 +13,7 @@ import { asFolder, fromText, keys, toFileName, toLabel, toText } from "./names.j
 
 // The member's limit; see pyetcd/v3/services/key_file.py.
 const MAX_FILE_BYTES = 1536 * 1024;
+const CHOOSE_PREFIXES = "Enter the prefixes to remove and to add, if any, and update the preview.";
 const TOO_LARGE = "The file is larger than 1.5 MiB. Use pyetcdctl import for larger files.";
 const NOT_ATOMIC =
   "This change does not fit one transaction. Import the file without deleting first, or use pyetcdctl import --prune.";
@@ -56,8 +57,13 @@ function showImport(file, { place, folder, onChange }) {
   bulk.preview(async () => {
     const parsed = await read();
     const names = parsed.entries.map(({ key }) => key);
-    if (names.every((name) => name.startsWith(folder))) return planFor(parsed);
-    const { exported, isGuess } = exportedFolder(commonPrefix(names), file.name, folder);
+    const isInside = (name) => name.startsWith(folder);
+    if (names.every(isInside)) return planFor(parsed);
+    if (parsed.hasPaths && names.some(isInside)) {
+      throw new ApiError(`Only some of the names in this file begin with ${toLabel(folder)}. ${CHOOSE_PREFIXES}`);
+    }
+    // A section of a settings file is no exported folder, even if the file is named after it.
+    const { exported, isGuess } = exportedFolder(parsed.hasPaths ? commonPrefix(names) : "", file.name, folder);
     strip.value = toText(exported);
     prefix.value = toText(folder);
     const moved = await read();
@@ -82,14 +88,15 @@ function exportedFolder(common, fileName, folder) {
   return { exported, isGuess: exported !== "/" };
 }
 
-// Returns the `entries` {key, value, lease} of a file, the keys of its `lists`, and `warnings`, which can quote values.
+// Returns the `entries` {key, value, lease} of a file, the keys of its `lists`, whether it `hasPaths` as names, and
+// `warnings`, which can quote values.
 async function parse(file, strip, prefix) {
   if (file.size > MAX_FILE_BYTES) throw new ApiError(TOO_LARGE);
   const request = { name: file.name, content: await toBase64(file), strip_prefix: btoa(strip), prefix: btoa(prefix) };
   try {
-    const { kvs, lists = [], warnings = [] } = await call("/ui/keys/parse", request);
+    const { kvs, lists = [], warnings = [], has_paths: hasPaths } = await call("/ui/keys/parse", request);
     const concealed = warnings.map((warning) => concealable("span", warning));
-    return { entries: kvs.map(toEntry), lists: lists.map(atob), warnings: concealed };
+    return { entries: kvs.map(toEntry), lists: lists.map(atob), hasPaths, warnings: concealed };
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     // Whatever a message cites from the file is in quotes.

@@ -37,7 +37,8 @@ export function groupByList(changes, lists, stored) {
     if (!list) return singly(group);
     if (isAtomic(singly(group))) return [group];
     if (existing.has(list)) {
-      throw new ApiError(`The list ${toLabel(list)} does not fit one transaction. Import it under a new name.`);
+      const remedy = "Use pyetcdctl import, which can replace larger lists.";
+      throw new ApiError(`The list ${toLabel(list)} does not fit one transaction. ${remedy}`);
     }
     // Until its first item exists, a new list has a gap, so nobody takes it for complete.
     const isFirst = ({ key }) => key === list || `${key}/`.startsWith(`${list}/0/`);

@@ -55,6 +55,22 @@ def test_watch_reports_a_member_that_hangs_and_resumes_afterwards(etcd, page):
     expect_texts(page, ".changes a", ["after"])
 
 
+def test_watch_reconnects_if_only_its_stream_is_stuck(etcd, page):
+    page.add_init_script(
+        """const original = fetch;
+        window.fetch = async (url, options) => {
+            if (!url.endsWith("/v3/watch")) return original(url, options);
+            window.fetch = original;
+            const created = '{"result": {"header": {"revision": "%d"}, "created": true}}\\n';
+            const start = (stream) => stream.enqueue(new TextEncoder().encode(created));
+            return new Response(new ReadableStream({ start }));
+        };""".replace("%d", str(etcd.client.put("before", "")))
+    )
+    open_watch(page, etcd)
+    put(etcd, "after")
+    expect_texts(page, ".changes a", ["after"])
+
+
 def test_watch_follows_a_member_whose_revision_has_gone_back(etcd, page):
     def ahead(route):
         """Imitate the member that this one replaces."""

@@ -106,6 +106,45 @@ def test_write_goes_to_another_member_only_if_it_has_not_begun(tab, script):
         assert count == 1 + (failure in not_begun), (write, failure)
 
 
+def test_deletion_that_is_repeated_on_another_member_may_have_succeeded(tab, script):
+    tab.route(
+        "**/settings.js", lambda route: route.fulfill(body=SETTINGS, content_type="text/javascript")
+    )
+    doubts = script(
+        """const responses = [{ response_delete_range: {} }];
+        const cases = [
+            [() => v3.removeFolder("a/", "1"), { succeeded: true, responses }],
+            [() => v3.remove("a", "1"), {}],
+        ];
+        const doubts = [];
+        for (const [remove, answer] of cases) {
+            let count = 0;
+            window.fetch = async () => count++ ? Response.json(answer) : Promise.reject();
+            doubts.push(await remove().then(() => false, (error) => error.mayBeApplied));
+        }
+        return doubts;"""
+    )
+    assert doubts == [True, True]
+
+
+def test_refused_change_is_not_repeated_as_a_user_who_has_logged_in_meanwhile(script):
+    tokens = script(
+        """const tokens = [];
+        api.setSession({ user: "ann", token: "ann" });
+        window.fetch = async (url, options) => {
+            if (tokens.push(new Headers(options.headers).get("Authorization")) > 1) {
+                return Response.json({});
+            }
+            api.setSession({ user: "bob", token: "bob" });
+            return Response.json({ message: "etcdserver: invalid auth token" }, { status: 401 });
+        };
+        await v3.write("a", "", "0").catch((error) => tokens.push(error.isLoginNeeded));
+        api.setSession(null);
+        return tokens;"""
+    )
+    assert tokens == ["ann", True]
+
+
 @pytest.mark.parametrize("version", ["v2", "v3"])
 def test_key_is_written_or_deleted_only_if_it_is_still_the_one_that_was_shown(script, version):
     sequences = [

@@ -57,3 +57,9 @@ def test_semaphore_waits_until_a_lock_of_its_name_is_released(etcd, kind):
             holders = pool.submit(take_slot)
             wait_for(lambda: etcd.client.count_prefix("a/") == 2)
         assert holders.result() == 1
+
+
+def test_semaphore_waits_for_a_key_that_sorts_after_its_slots(etcd):
+    etcd.client.put("a/write-1", "")
+    with pytest.raises(TimeoutError), etcd.client.semaphore("a", 2, wait_seconds=0):
+        pass

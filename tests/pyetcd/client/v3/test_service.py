@@ -46,7 +46,7 @@ class Worker:
     def __init__(self, site, monkeypatch):
         async def try_to_connect(_):
             self.probes += 1
-            return "" if self.is_accepting else "connection refused"
+            return "" if self.is_accepting else self.failure
 
         async def serve():
             client = self.program.client
@@ -59,6 +59,7 @@ class Worker:
         monkeypatch.setattr(service.Service, "_try_to_connect", try_to_connect)
         monkeypatch.setattr(service, "listening_sockets", lambda: {*self.sockets})
         self.probes, self.sockets = 0, {(8000, b"1"), (22, b"2")}
+        self.failure = "connection refused"
         self.site, self.is_accepting, self.exit = site, False, asyncio.Event()
         self.program, self._observer = site.program(), site.program()
         self.task = self.program.loop.create_task(serve())
@@ -145,6 +146,15 @@ def test_closed_port_leaves_the_list_whoever_has_the_handlers(site, worker, capl
         worker.sockets = sockets
         worker.accept()
     assert "until its port closed" in caplog.text
+
+
+def test_port_that_is_too_busy_to_respond_stays_listed(site, worker):
+    worker.accept()
+    probes = worker.probes
+    worker.is_accepting, worker.failure, worker.sockets = False, "timed out", {(8000, b"3")}
+    site.run(2)
+    assert worker.probes > probes
+    assert worker.listed()
 
 
 def test_exit_without_a_signal_does_not_linger(site, worker, received):

@@ -210,6 +210,7 @@ def test_large_import_never_shows_half_of_a_list(etcd, load, capfd, monkeypatch)
     assert lists_since(start, "hosts") == {(b"a", b"b", b"c"), (b"b", b"c")}
     assert lists_since(start, "new") == {(b"a", b"b", b"c", b"d", b"e")}
     before = stored(etcd)
-    assert load("a: 2\nnew: [b, c, d, e]") == 1
-    assert 'the list "/app/new" does not fit' in capfd.readouterr().err
-    assert stored(etcd) == before
+    for items in "[b, c, d, e]", "[e, a, b, c, d]":
+        assert load(f"a: 2\nnew: {items}") == 1
+        assert 'the list "/app/new" does not fit' in capfd.readouterr().err
+        assert stored(etcd) == before

@@ -325,3 +325,17 @@ async def test_async_settings_announce_changes_and_close_like_a_mapping(server):
         for closed in config, mapping, *others:
             with pytest.raises(Closed):
                 await closed.wait_for(1000)
+
+
+@pytest.mark.asyncio
+async def test_wait_for_change_ends_if_the_function_returns_the_same_object(server):
+    current = {}
+
+    def update(keys):
+        current.update(keys)
+        return current
+
+    async with AsyncClient(server.url) as client, await client.settings("app/", update) as config:
+        waiting = asyncio.create_task(config.wait_for_change(config.value, wait_seconds=10))
+        await client.put("app/rate", "2")
+        assert await waiting == {"rate": "2"}

@@ -11,7 +11,7 @@ from pyetcd.protocol.messages.lease import (
 )
 from pyetcd.protocol.messages.rpc import LeaseKeepAliveRequest, PutRequest
 from raft.consensus.leader import Leader
-from raft.sim import MILLISECOND, Options
+from raft.sim import MILLISECOND
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 from tests.pyetcd.v3.services.secured import REVOCATION, secured
@@ -219,8 +219,7 @@ def test_member_that_cannot_confirm_its_leader_gives_no_early_response():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_revoked", [False, True])
-def test_early_response_needs_the_current_permission(monkeypatch, is_revoked):
-    monkeypatch.setattr(Options, "is_old_link", lambda *_: False)
+def test_early_response_needs_the_current_permission(is_revoked):
     world = secured(3)
     cluster = world.cluster
     world.client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, LEASE), token=world.alice)

@@ -94,6 +94,35 @@ def test_log_without_a_readable_full_backup_is_not_passed_over_silently() -> Non
 
 
 @virtual
+async def test_every_member_backs_up_and_warns_within_seconds_of_a_rollback(tmp_path: Path) -> None:
+    """Until then, a restore from its location alone would return the abandoned log."""
+    async with BackedUpSite(tmp_path, 3) as site:
+        locations = [site.location / machine.name for machine in site.machines]
+
+        async def start() -> None:
+            for machine, location in zip(site.machines, locations, strict=True):
+                location.mkdir(exist_ok=True)
+                machine.flags = [*site.flags, f"--backup-dir={location}"]
+                machine.start()
+            await site.until(lambda: site.leader and all(each.is_voter for each in site.machines))
+            await asyncio.sleep(10)
+
+        await start()
+        await write(site, b"common")
+        copies = [await machine.save_disk() for machine in site.machines]
+        await start()
+        assert [len([*location.glob("*.db")]) for location in locations] == [1, 1, 1]
+        await write(site, b"abandoned")
+        await asyncio.sleep(3)
+        for machine, copy in zip(site.machines, copies, strict=True):
+            await machine.mount(copy)
+        await start()
+        assert site.metric("restore_ambiguous")
+        for location in locations:
+            assert "choose one with" in restored_keys(location)
+
+
+@virtual
 async def test_member_warns_of_the_abandoned_log_until_it_is_pruned(tmp_path: Path) -> None:
     """Only change files show the rollback, and retention must not delete them."""
     async with BackedUpSite(tmp_path, 1, "--max-backups=1") as site:

@@ -16,7 +16,7 @@ from pyetcd.client.etcd3.exceptions import StatusCode
 ATTEMPT = Attempt("http://a:1", "reason", unsent=True)
 # A value for each type of argument. None of them is a default.
 SAMPLES = {int: 7, str: "text", bool: True, Attempt: ATTEMPT, tuple[Attempt, ...]: (ATTEMPT,)}
-SAMPLES[StatusCode] = StatusCode.NOT_FOUND
+SAMPLES |= {StatusCode: StatusCode.NOT_FOUND, list[str]: ["text"]}
 
 
 def exception_classes() -> list[type[BaseException]]:

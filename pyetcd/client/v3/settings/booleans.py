@@ -22,12 +22,18 @@ from typing import (
 _COLLECTIONS: Final = list, tuple, set, frozenset
 
 
-def find_unconverted(value: object) -> list[str]:
-    """Return the paths of these fields, which consist only of names from the program's classes."""
+def find_unconverted(value: object, parse: object) -> list[str]:
+    """Return the paths of these fields, which consist only of names from the program's classes.
+
+    A TypedDict is a plain dictionary, so only the function that has returned it tells its class.
+    """
+    declared = parse if isinstance(parse, type) else None
+    with suppress(Exception):  # The function belongs to the program.
+        declared = declared or get_type_hints(parse, format=Format.FORWARDREF).get("return")
     found: dict[str, None] = {}
     # Holds on to the objects, so that their IDs stay unique.
     seen: dict[tuple[int, int], object] = {}
-    pending: list[tuple[str, object, Any]] = [("", value, None)]
+    pending: list[tuple[str, object, Any]] = [("", value, declared)]
     while pending:
         path, item, annotation = pending.pop()
         if isinstance(item, str):

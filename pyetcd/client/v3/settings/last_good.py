@@ -165,7 +165,7 @@ class LastGood[Parsed]:
         if inspect.iscoroutine(value):
             value.close()
             raise TypeError(_NOT_ASYNC)
-        if names := find_unconverted(value):
+        if names := find_unconverted(value, self._parse):
             raise StringInBoolField(names)
         return value
 

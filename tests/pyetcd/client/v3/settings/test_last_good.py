@@ -3,7 +3,7 @@
 import asyncio
 import time
 from dataclasses import dataclass, make_dataclass
-from typing import Annotated, NamedTuple
+from typing import Annotated, NamedTuple, TypedDict
 from unittest.mock import Mock
 
 import pytest
@@ -134,6 +134,22 @@ def test_string_in_a_bool_field_is_rejected(annotation, content, field):
         assert f"fields: {field} (string instead of bool); pass a" in str(good.rejection)
     else:
         assert (good.rejection, good.value.rate) == (None, content)
+
+
+def test_string_in_a_bool_field_of_a_typed_dict_is_rejected():
+    class Config(TypedDict):
+        rate: bool
+
+    def keep(keys) -> Config:
+        return keys
+
+    def convert(keys) -> Config:
+        return {"rate": keys["rate"] == "true"}
+
+    for parse in Config, keep, convert:
+        good = LastGood("app/", parse, None)
+        good.offer(snapshot("false", 1))
+        assert ("string instead of bool" in str(good.rejection)) == (parse is not convert)
 
 
 def test_nested_settings_survive_the_deletion_of_all_keys_and_a_restart(file):

@@ -47,9 +47,12 @@ class StringInBoolField(TypeError):
     """The program's function has left strings in fields that are declared as `bool`."""
 
     def __init__(self, names: list[str]) -> None:
-        super().__init__(f"{', '.join(names)}: {_CONVERT}")
+        super().__init__(names)
         fields = tuple(Field(name, "string instead of bool") for name in names[:MAX_FIELDS])
         self.reason = Reason(type(self).__name__, fields, len(names) - len(fields))
+
+    def __str__(self) -> str:
+        return f"{', '.join(self.args[0])}: {_CONVERT}"
 
 
 class LastGood[Parsed]:

@@ -117,7 +117,10 @@ class Leases:
     def detach(self, key: bytes, id: int) -> None:
         """Detach a key from a lease. ID 0 means no lease."""
         if id:
-            self._leases[id].keys.discard(key)
+            keys = self._leases[id].keys
+            keys.discard(key)
+            if not keys:
+                keys.clear()  # A set would otherwise keep the memory of its largest size.
 
     def check(self) -> None:
         expected = sorted((lease.expiration, lease.id) for lease in self._leases.values())

@@ -1,5 +1,6 @@
 """Deleting all keys fits into the headroom of a full member, also when it is replayed or loaded."""
 
+import sys
 import tracemalloc
 from collections.abc import Callable
 
@@ -85,6 +86,12 @@ def test_removal_of_all_watched_keys_fits_into_the_headroom(removal):
 
     assert peak_per_key(remove) < headroom_per_key()
     assert counts == [1, KEYS]
+
+
+def test_lease_that_outlives_its_keys_keeps_no_memory_for_them():
+    state = filled()
+    state.execute(DELETION, 0)
+    assert sys.getsizeof(state.store.leases.get(1).keys) == sys.getsizeof(set())
 
 
 @pytest.mark.slow

@@ -13,6 +13,7 @@ from pyetcd.protocol.messages.parts import release_pins
 from pyetcd.protocol.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
+    FilterType,
     PutRequest,
     RequestOp,
     TxnRequest,
@@ -598,6 +599,27 @@ def test_fragments_are_as_large_as_the_limit_allows_and_never_empty():
     cluster.run(0.1)
     fragments = [(len(message.events), message.fragment) for message in call.take()]
     assert fragments == [(1, True), (2, True), (1, False)]
+
+
+@pytest.mark.parametrize("unwanted", FilterType)
+def test_fragments_of_a_large_past_revision_have_each_wanted_event_once(unwanted):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, max_request_bytes=1000)
+    old, new = (
+        [b"%b%02000d" % (prefix, number) for number in range(HISTORY_LIMIT + 50)]
+        for prefix in (b"a", b"b")
+    )
+    client.store.txn(TxnRequest(success=[RequestOp(request_put=PutRequest(key)) for key in old]))
+    puts = [RequestOp(request_put=PutRequest(key)) for key in new]
+    deletion = RequestOp(request_delete_range=DeleteRangeRequest(b"a", b"b"))
+    client.store.txn(TxnRequest(success=[deletion, *puts]))
+    call, requests = client.open("Watch.Watch")
+    create(requests, range_end=b"c", start_revision=3, filters=[unwanted], fragment=True)
+    cluster.run(0.1)
+    _, *fragments = call.take()
+    assert [message.fragment for message in fragments] == [True, False]
+    keys = [event.kv.key for message in fragments for event in message.events]
+    assert keys == (old if unwanted == FilterType.NOPUT else new)
 
 
 @pytest.mark.parametrize("fits", [True, False])

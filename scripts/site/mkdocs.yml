@@ -95,6 +95,7 @@ nav:
       - other-setups/migration.md
   - Reference:
       - reference/limits.md
+      - reference/client.md
       - reference/resumed-watches.md
       - reference/errors.md
       - reference/compatibility.md

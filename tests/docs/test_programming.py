@@ -24,6 +24,7 @@ from tests.raft.server.certificates import issue
 pytestmark = pytest.mark.timeout(240)
 
 RAFT_LIBRARY = (ROOT / "raft" / "README.md").read_text()
+CLIENT_REFERENCE = (ROOT / "docs" / "reference" / "client.md").read_text()
 
 
 def split_page(name: str) -> tuple[str, str]:
@@ -69,7 +70,7 @@ def test_python_and_curl_connect_with_a_client_folder(tmp_path: Path) -> None:
 
 
 def test_client_page_says_how_to_call_each_asyncio_method() -> None:
-    page = manual_page("python-client.md")
+    page = CLIENT_REFERENCE
     rows = dict(re.findall(r"^\| (`async \w+`|no keyword) \| (.*) \|$", page, re.MULTILINE))
     listed = {name: usage for usage, row in rows.items() for name in re.findall(r"`(\w+)`", row)}
     expected = {}
@@ -93,7 +94,7 @@ def test_testing_page_lists_all_fixtures() -> None:
 
 
 def test_client_pages_name_all_methods() -> None:
-    pages = manual_page("python-client.md") + manual_page("locks.md")
+    pages = manual_page("python-client.md") + manual_page("locks.md") + CLIENT_REFERENCE
     named = set(re.findall(r"[`.](\w+)", pages))
     assert {name for name in dir(Client) if name[0] != "_"} - named == set()
 

@@ -80,9 +80,9 @@ def test_damaged_folder_can_be_found_and_reverted(tmp_path: Path, ctl: Ctl) -> N
         leader = cluster.leader()
         leader.kill()
         other = cluster.leader()
-        # Through the v2 API: enough writes for a snapshot, which the failed member needs then.
+        # Enough writes for a snapshot, which the failed member needs then
         for number in range(60):
-            assert other.put("other", str(number)).status in (200, 201)
+            ctl(other, "root", "put", "other", str(number))
         cluster.start()
 
         # Every member knows who has done it, and when.

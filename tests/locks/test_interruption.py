@@ -12,6 +12,7 @@ import pytest
 
 import raft
 from pyetcd.client import Client
+from pyetcd.client.v3.block import Block
 from raft.objects import Lock, Objects, Queue
 from scripts.harness.processes import free_port, wait_for
 from tests.locks.sites import LONG_TTL, NAME
@@ -34,8 +35,9 @@ def interrupt_everywhere(action: Callable[[], object], check: Callable[[], objec
         def interrupt(frame, event, function, position=position, places=places):
             if event == "c_return" and function.__name__ == "__enter__":
                 return  # Python handles no signal until the `with` block has begun.
-            # No code can guard its own entry. The v3 client is saved by garbage collection there.
-            is_unguarded = event == "call" and frame.f_code is Lock.__exit__.__code__
+            # No code can guard its own entry, and an open block must survive garbage collection.
+            exits = Lock.__exit__.__code__, Block.__exit__.__code__
+            is_unguarded = event == "call" and frame.f_code in exits
             if event in ("call", "c_return") and not is_unguarded and next(places) == position:
                 raise KeyboardInterrupt
 

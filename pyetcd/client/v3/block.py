@@ -13,8 +13,9 @@ from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, cast
 
-# The blocks that have been entered and not left. Collecting one would run its cleanup.
-_open: Final[set[object]] = set()
+# The blocks that have been entered and not left. Collecting one would run its cleanup. This is no set,
+# because a signal handler can raise after any call, such as `add`, but not after an assignment.
+_open: Final[dict[object, None]] = {}
 
 
 def forget_open_blocks() -> None:
@@ -81,7 +82,7 @@ class Block[T](_Explained, AbstractContextManager[T]):
     def __enter__(self) -> T:
         self._enter_once()
         value = self._manager.__enter__()
-        _open.add(self)
+        _open[self] = None
         return value
 
     def __exit__(
@@ -90,7 +91,7 @@ class Block[T](_Explained, AbstractContextManager[T]):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool | None:
-        _open.discard(self)
+        _open.pop(self, None)
         return self._manager.__exit__(kind, error, trace)
 
 
@@ -111,7 +112,7 @@ class AsyncBlock[T](_Explained, AbstractAsyncContextManager[T]):
     async def __aenter__(self) -> T:
         self._enter_once()
         value = await self._manager.__aenter__()
-        _open.add(self)
+        _open[self] = None
         return value
 
     async def __aexit__(
@@ -120,7 +121,7 @@ class AsyncBlock[T](_Explained, AbstractAsyncContextManager[T]):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool | None:
-        _open.discard(self)
+        _open.pop(self, None)
         return await self._manager.__aexit__(kind, error, trace)
 
 

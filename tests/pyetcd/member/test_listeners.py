@@ -26,6 +26,9 @@ from tests.pyetcd.member_world import World, in_loop
 from tests.support.http import request
 from tests.support.polling import time_limit, until
 
+# Without this header, a waiting member would hold the request.
+IMPATIENT = "Grpc-Metadata-hasleader: true"
+
 
 class Site:
     """The flags of a process that has one CA for clients and another for peers."""
@@ -101,7 +104,7 @@ async def head_from(port: int, context: ssl.SSLContext | None, sent: bytes = b""
     with suppress(OSError, asyncio.IncompleteReadError):
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=context)
         try:
-            writer.write(sent or request("GET", "/v2/config/local/proxy"))
+            writer.write(sent or request("GET", "/v2/config/local/proxy", headers=[IMPATIENT]))
             return await reader.readuntil(b"\r\n\r\n")
         finally:
             writer.transport.abort()

@@ -90,7 +90,7 @@ def test_no_member_is_changed_without_a_verdict(lab: Lab, command: str, answered
 def test_a_new_cluster_without_a_verdict_is_no_success(lab: Lab) -> None:
     lab.lost_verdicts = repeat(True)
     lab.init(members(1))
-    assert "new problems:\n  No member reports the health" in lab.fail(source("1")).output
+    assert "new problems:\n  No member reports the health" in lab.fail(source("2.5")).output
 
 
 def test_a_harmful_change_is_reverted_after_an_interruption(lab: Lab) -> None:

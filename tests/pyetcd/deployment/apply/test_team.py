@@ -173,10 +173,10 @@ def test_secrets_that_git_would_commit_block_all_but_a_restore_and_a_rollback(
     git("init", str(ADMIN))
     assert command.main(["renew"]) == 1
     assert "git would commit AWS_SESSION_TOKEN" in capsys.readouterr().err
-    for flags in ("", source("1.10")):
+    for flags in ("", source("2.10")):
         assert "git would commit AWS_SESSION_TOKEN" in lab.refuse(flags)
     lab.apply("--restore")
-    lab.apply(source("1.4"))
+    lab.apply(source("2.4"))
     lab.set("shared.env", ".git/info/exclude")
     lab.init("renew")
     lab.set("OTHER=hunter4", "secrets.env")

@@ -75,7 +75,8 @@ def restore(source: Path, cluster: Cluster) -> None:
     """Create the data directories of a cluster of pyetcd."""
     initial_cluster = ",".join(f"{member.name}={member.peer_url}" for member in cluster.members)
     command = [sys.executable, "-m", "pyetcd.ctl", "snapshot", "restore", source]
-    run(*command, "--initial-cluster", initial_cluster, "--data-dir", cluster.directory)
+    target = cluster.directory if len(cluster.members) > 1 else cluster.members[0].data_dir
+    run(*command, "--initial-cluster", initial_cluster, "--data-dir", target)
 
 
 @each_version

@@ -40,6 +40,9 @@ export async function request(path, options, signal) {
   let refusal;
   let isRepeated = false;
   for (const member of candidates) {
+    // A browser cannot tell a refused connection from a lost response, so send no change to a member that is down.
+    const needsProbe = isChange && member !== candidates[0];
+    if (needsProbe && !(await ask(`${member}/version`, { method: "GET" }, true, signal))) continue;
     const response = await ask(member + path, options, isRead && !SCANS.test(path), signal, isChange);
     if (response) {
       Object.assign(response, { isChange, isRepeated });

@@ -50,6 +50,14 @@ async def start(data: Path, *flags: str, world: World | None = None) -> Start:
 
 
 @virtual
+async def test_member_does_not_start_empty_inside_the_directory_that_has_its_data(tmp_path: Path):
+    await start(tmp_path)
+    with pytest.raises(BootstrapError, match=f"set --data-dir {tmp_path}$"):
+        await start(tmp_path / "default.etcd")
+    assert await start(tmp_path) != await start(tmp_path / "another")
+
+
+@virtual
 async def test_log_in_the_data_dir_conflicts_with_a_separate_wal_dir(tmp_path: Path) -> None:
     """The member would start without its data."""
     await start(tmp_path)

@@ -63,7 +63,8 @@ def test_hash_of_the_same_password_and_cost_is_reused_and_only_a_shared_one_chan
         expected = [new if v2_hash == (v3_hash or LOCKED) else v2_hash, new]
         if v3_hash is None:  # A user who was created without a password cannot get one.
             expected = [v2_hash, None]
-        assert (call.ended, hashes_of(cluster.leader)) == ("OK", expected), (v2_hash, v3_hash)
+        assert (call.ended == "OK") == (v3_hash is not None)
+        assert hashes_of(cluster.leader) == expected, (v2_hash, v3_hash)
 
 
 @pytest.mark.parametrize("is_shared", [False, True])

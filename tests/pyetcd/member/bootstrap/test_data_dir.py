@@ -55,6 +55,10 @@ async def test_member_does_not_start_empty_inside_the_directory_that_has_its_dat
     with pytest.raises(BootstrapError, match=f"set --data-dir {tmp_path}$"):
         await start(tmp_path / "default.etcd")
     assert await start(tmp_path) != await start(tmp_path / "another")
+    # A folder from `pyetcd init` has a file of this name.
+    (folder := tmp_path / "node1").mkdir()
+    (folder / "member").touch()
+    assert await start(folder / "default.etcd")
 
 
 @virtual

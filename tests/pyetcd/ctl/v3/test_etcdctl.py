@@ -87,4 +87,6 @@ def masked(text: str) -> str:
     text = re.sub(r'("PeerURL" : "http://HOST"\n)+', r"\1", text)
     text = re.sub(r"\b(\d{15,20}|[0-9a-f]{14,16})\b", "ID", text)
     text = re.sub(r'("raft_term":|"RaftTerm" : )\d+', r"\g<1>TERM", text)
+    # A grant whose response is late states the time that is left.
+    text = re.sub(r'("TTL" ?: ?)5[5-9]\b', r"\g<1>60", text)
     return re.sub(r"\b[\d.]+(ms|µs|s)\b", "TIME", text)

@@ -75,12 +75,12 @@ def test_only_a_member_with_a_quorum_promises_a_rollback(status, monkeypatch):
 
 @pytest.mark.slow
 def test_rollback_target_is_this_release_if_a_newer_member_exists(status, monkeypatch):
-    monkeypatch.setattr(leader_priority, "VERSION", "1.100.0")
+    monkeypatch.setattr(leader_priority, "VERSION", "2.100.0")
     with Cluster(2, "--leader-priority=1") as cluster:
         code, printed = status(cluster.members[0].url)
     assert code == 0
     assert f"can roll back to pyetcd {major_minor(VERSION)}:" in printed
-    assert printed.endswith(" runs 1.100.0\n")
+    assert printed.endswith(" runs 2.100.0\n")
 
 
 def test_status_is_unknown_if_no_member_responds(status):

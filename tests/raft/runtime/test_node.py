@@ -354,7 +354,8 @@ async def test_removal_of_old_files_blocks_neither_writes_nor_loop(tmp_path: Pat
 @in_loop
 async def test_stop_removes_incomplete_snapshot(tmp_path: Path):
     world = await World(tmp_path).start()
-    await world.applies(*(b"%d" % number for number in range(50)))
+    # A snapshot of a single batch could be complete before the stop begins.
+    await world.applies(*(b"%32000d" % number for number in range(50)))
     stopping: list[asyncio.Future[None]] = []
 
     def stop() -> None:

@@ -13,8 +13,8 @@ from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, cast
 
-# The blocks that have been entered and not left. Collecting one would run its cleanup. This is no set,
-# because a signal handler can raise after any call, such as `add`, but not after an assignment.
+# The blocks that have been entered and not left. Collecting one would run its cleanup. A set would
+# not do, because a signal handler can raise after a call to `add`, but not after an assignment.
 _open: Final[dict[object, None]] = {}
 
 
